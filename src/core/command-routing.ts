@@ -1,4 +1,4 @@
-/** Routes people's commands to the leader, and the answers back. */
+/** Routes operator commands to the leader, validates them there, and returns the answers. */
 
 import { type Statement, statement } from './base/codec.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from './base/ids.ts'
@@ -52,15 +52,15 @@ interface Waiting {
   readonly ordered: OrderedCommand
   readonly until: Millis
   askAt: Millis
-  /** A new leader is asked at once. */
+  /** The node that the command was last sent to. If the leader changes, the command is resent immediately. */
   asked: NodeId | null
 }
 
 export interface CommandState {
-  /** Counts this run's commands, for their IDs. */
+  /** The number of commands received since the daemon started. It makes command IDs unique. */
   given: number
   readonly waiting: Map<Digest, Waiting>
-  /** The next server that an agent asks while it knows no leader. */
+  /** The round-robin index of the server that an agent asks while it knows no leader. */
   askNext: number
 }
 
@@ -75,14 +75,14 @@ export const startCommands = (): CommandState => ({
   askNext: 0,
 })
 
-// --- on the node where it is given ------------------------------------------------------------------------
+// --- on the node that receives the command ----------------------------------------------------------------
 
 export function takeCommand(step: Step, given: Given): void {
   const refused = sendCommand(step, given)
   if (refused !== null) answerHere(step, given.request, refused)
 }
 
-/** Null if it is on its way. */
+/** Queues a command for the leader. Returns the rejection, or null if the command was queued. */
 function sendCommand(step: Step, given: Given): CommandAnswer | null {
   const { state } = step
   const { commands } = state
@@ -92,10 +92,10 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
     return no('this node is not in a cluster yet', '`muster status` shows what it is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
     return no('too many commands are waiting for an answer', 'wait for some of the answers, then try again')
-  // A signed command is passed on, but not from recovery, which sends nothing.
+  // A blocked node still forwards signed commands, except from the recovery system, which cannot send them.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
     return no(state.blocked.message, state.blocked.hint)
-  // A signed command must not change.
+  // Host names in a signed command are not resolved, because any change would invalidate the signature.
   const command = operator === null ? resolveHostNames(state, certified.plan, given.command) : given.command
   const index = operator?.index ?? given.once?.index ?? certified.index
   commands.given += 1
@@ -121,21 +121,21 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
   return null
 }
 
-/** The leader checks this, too, but an older one could not even read the command. */
+/** Checks the command's format level before forwarding, because an older leader could not parse the command. */
 function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
   const found = levelRefusal(plan, levelOfCommand(command))
   return found && no(found.refused, found.hint)
 }
 
-/** Leaves room for the reason. */
+/** The maximum length of a shell command in a history entry. This leaves room for the operator's reason. */
 const COMMAND_SHOWN = 160
 const shortened = (text: string): string =>
   text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
 
 function whyOf(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // The command line already names them by their configuration keys.
+  // The CLI may already have listed the changed configuration keys in the reason.
   const isSaid = why?.startsWith('changed: ') === true
   const unsaid = isSaid ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
@@ -144,7 +144,7 @@ function whyOf(command: Command, why: string | null): string | null {
   return said.length === 0 ? null : said.join('; ').slice(0, 256)
 }
 
-/** With an idempotency key the ID is the same wherever the command is given. */
+/** Returns the data that is hashed into a command's ID. An idempotency key gives the same ID on every node. */
 function numberOf(
   { id, session, commands }: NodeState,
   { era }: Plan,
@@ -171,8 +171,7 @@ function forwardToLeader(step: Step, waiting: Waiting): void {
   const isNewLeader = leader !== null && leader !== waiting.asked
   if (now < waiting.askAt && !isNewLeader) return
   waiting.askAt = after(step, COMMAND_RETRY_MS)
-  // A voter without a leader has nobody to ask. An agent may just not have heard of one, so it asks the
-  // servers.
+  // A voter without a leader waits. An agent may simply not know the leader yet, so it tries the servers.
   if (leader === null) state.commands.askNext += 1
   const to = leader ?? (role === 'idle' ? connectedServer(state, state.commands.askNext) : undefined)
   const era = planOf(state)?.era
@@ -216,7 +215,7 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
   execute(step, from, ordered)
 }
 
-/** An agent that is being reset asks to leave: as if a person had removed it here. */
+/** Handles the leave request of an agent that is being reset, like an operator's `muster node remove`. */
 export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'>): void {
   const { state, crypto } = step
   const certified = certifiedOf(state)
@@ -253,7 +252,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     return
   }
   if (isTooEarly(step, plan, ordered.command)) return
-  // A change that is under way may admit an older machine.
+  // Do not raise the format level while a change is pending, because that change may admit an older release.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
   const meant = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
   if ('ok' in meant) {
@@ -299,7 +298,7 @@ function refusalNow(step: Step, plan: Plan, what: CommandCause, index: number): 
   return isRefusal(result) ? no(result.refused, result.hint, result.later) : null
 }
 
-/** Drops proposals that the next leader has to decide. */
+/** Answers commands that were committed or rejected. After a leader change, drops them for the new leader. */
 function answerProposals(step: Step): void {
   const { state } = step
   const certified = certifiedOf(state)
@@ -336,12 +335,12 @@ function answer(step: Step, to: NodeId, id: Digest, said: CommandAnswer): void {
   answerHere(step, waiting.request, said)
 }
 
-/** A new leader does not know yet what its members run. The command will be sent again soon. */
+/** Whether the command needs member status that a new leader has not received yet. The sender retries. */
 const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolean =>
   (verb === 'config' || verb === 'upgrade' || verb === 'rollout' || verb === 'run-all' || verb === 'raise') &&
   plan.members.some(({ id }) => isReporting(state, id, now) && factsOf(state, id) === undefined)
 
-// --- whether now -------------------------------------------------------------------------------------------
+// --- checks against the live cluster state -----------------------------------------------------------------
 
 const OF_SERVERS: ReadonlySet<Command['verb']> = new Set(['remove', 'revoke', 'replace', 'demote', 'promote'])
 
@@ -360,7 +359,7 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   return null
 }
 
-/** What the plan alone cannot tell: which nodes are alive and healthy. */
+/** Validates a command against state that is not in the plan, such as which nodes are alive and healthy. */
 function timingError(
   step: Step,
   plan: Plan,
@@ -391,7 +390,7 @@ function timingError(
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
-  // A revoked server signs nothing more, so the other of two could never take it out of the voters.
+  // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
     return no(
       `${nameOf(plan, id)} is one of two servers, and the other would be left without a majority`,

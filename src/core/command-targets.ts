@@ -1,8 +1,6 @@
 /**
- * Finds the nodes that a command names: by name in the plan, start or end of an ID, or host name.
- *
- * Example: the second machine that calls itself `pi` is `pi-x7kq` in the plan. Once the first one is gone,
- * `pi` means the second.
+ * Resolves the node arguments of a command by member name, ID prefix, ID suffix or host name. For example, a second
+ * machine with the host name `pi` becomes member `pi-x7kq`. Once the first has left, `pi` resolves to the second.
  */
 
 import { sortedBy } from './base/codec.ts'
@@ -50,7 +48,7 @@ export function resolveHostNames(state: NodeState, plan: Plan, command: Command)
   const idFor = (word: string): string => {
     if (candidates(state, plan, word).length > 0) return word
     const found = [byHostName(state, plan, word), byEnd(state, plan, word)].find(({ length }) => length > 0)
-    // A machine that left may turn out to be stolen.
+    // `revoke` also accepts former members, because a removed machine may later turn out to be stolen.
     const left = command.verb === 'revoke' ? formerly(plan, word) : []
     const [id, ...others] = found ?? left
     return id === undefined || others.length > 0 ? word : id
@@ -66,10 +64,10 @@ const byHostName = (state: NodeState, plan: Plan, word: string): NodeId[] =>
     .map(({ id }) => id)
     .filter((id) => state.gossip.records.get(id)?.signed.record.claim.name === word)
 
-/** Shorter than any ID that status and history show. */
+/** The minimum length of a node ID suffix. The abbreviated IDs in status and history output are longer. */
 const END_MIN = 6
 
-/** Status and history write `…` in front. */
+/** Finds nodes by ID suffix. Accepts the leading `…` that status and history print. */
 function byEnd(state: NodeState, plan: Plan, word: string): NodeId[] {
   const end = word.startsWith('…') ? word.slice(1) : word
   const ids = [...plan.members, ...plan.departed].map(({ id }) => id)

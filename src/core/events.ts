@@ -1,4 +1,4 @@
-/** The interface between core and host: events go in, effects come out. */
+/** Defines the interface between the pure core and the host: the core receives events and returns effects. */
 
 import type { Digest, Millis, NodeId } from './base/ids.ts'
 import type { Claim } from './base/record.ts'
@@ -34,30 +34,30 @@ export interface NodeStart {
   readonly settings: Settings
   readonly claim: Claim
   readonly version: string
-  /** Hash of the machine's own ID. */
+  /** A hash of this machine's unique ID. */
   readonly fingerprint: Digest | null
-  /** Serial numbers and the like, which a copied disk does not bring along. */
+  /** This machine's hardware IDs, such as serial numbers, which are not copied with a disk. */
   readonly signs?: HardwareIds
-  /** Of the machine that the state was made on; null if unknown. */
+  /** The hardware IDs of the machine that created the state, or null if they are unknown. */
   readonly knownSigns?: HardwareIds | null
-  /** Of other members, when the last run ended. */
+  /** How long other members had been unreachable when the daemon last ran. */
   readonly silence?: KeptSilence | null
   readonly founderLevels?: FounderLevels
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
-  /** Why the state directory does not survive a reboot. */
+  /** The reason why the state directory does not survive a reboot, or null if it does. */
   readonly ephemeral: string | null
   readonly standIn?: StandIn | null
-  /** What was done with an unreadable state; null if there was none. */
+  /** The problem to report if the state file was unreadable, and null otherwise. */
   readonly damaged: { readonly message: string; readonly hint: string } | null
   /** 32 random bytes, new at every start. */
   readonly entropy: Uint8Array
   readonly wallMs: number
   readonly durable: Durable | null
   readonly distribution: DistributionFacts
-  /** From a check before the start, so that a founding may begin at once. */
+  /** The problem codes from preflight checks. They are passed at startup so that bootstrap need not wait. */
   readonly preflight?: readonly string[]
-  /** The host runs the serving checks that the effect `serving` orders. */
+  /** Whether the host can run the serving checks that the `serving` effect requests. */
   readonly hasServingChecks?: boolean
 }
 
@@ -65,13 +65,10 @@ export type Event =
   | { readonly kind: 'timer' }
   | ServingEvent
   | { readonly kind: 'message'; readonly from: NodeId; readonly message: Message }
-  /** The peer holds the token, and has proven its ID. */
+  /** A peer has connected. The handshake proved its ID and that it has the network token. */
   | { readonly kind: 'connected'; readonly peer: NodeId }
   | { readonly kind: 'disconnected'; readonly peer: NodeId }
-  /**
-   * libp2p, WireGuard (`ip:port`), first LAN address, host name. DHCP and cloud-init may rename a running
-   * machine.
-   */
+  /** The machine's addresses or host name changed. DHCP and cloud-init may rename a running machine. */
   | {
       readonly kind: 'addresses'
       readonly addresses: readonly string[]
@@ -79,7 +76,7 @@ export type Event =
       readonly lanAddress: string | null
       readonly name?: string
     }
-  /** Round trips to all connected peers that are not near; null while being measured. */
+  /** The round-trip times to all distant connected peers. `ms` is null while a measurement is pending. */
   | {
       readonly kind: 'latencies'
       readonly peers: readonly { readonly id: NodeId; readonly ms: number | null }[]
@@ -87,21 +84,21 @@ export type Event =
   | { readonly kind: 'mesh'; readonly facts: MeshFacts }
   | { readonly kind: 'distribution'; readonly facts: DistributionFacts }
   | { readonly kind: 'address'; readonly facts: AddressFacts }
-  /** The daemon is about to end: another server should take the shared address. */
+  /** The daemon is stopping, so another server should take over the shared address. */
   | { readonly kind: 'address.leave' }
-  /** Answers the effect `probe` after PROBE_MS: whose kubelet's port has neither accepted nor refused. */
+  /** The result of a `probe` effect. `silent` lists the nodes whose kubelet port timed out after PROBE_MS. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly silent: readonly NodeId[] }
-  /** Answers the effect `ask-apps`. */
+  /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
-  /** Null: this machine has no A/B slots. */
+  /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: OsFacts | null }
-  /** What would keep a cluster from forming on this machine. */
+  /** The codes of the problems that the preflight checks found on this machine. */
   | { readonly kind: 'preflight'; readonly codes: readonly string[] }
-  /** From the DHT, with unchecked signatures. */
+  /** Leader records found in the DHT. Their signatures have not been verified yet. */
   | { readonly kind: 'leader-records'; readonly records: readonly LeaderRecord[] }
   | {
       readonly kind: 'command'
-      /** The answer repeats it. */
+      /** A request ID, which the answer repeats. */
       readonly request: string
       readonly command: Command
       readonly who: string
@@ -109,24 +106,24 @@ export type Event =
       readonly operator: SignedCommand | null
       readonly once?: IdempotencyKey
     }
-  /** The process is stopped until its answer: exactly one, in bounded time. */
+  /** A guarded command asks to start. Its process is paused until the one answer arrives, in bounded time. */
   | {
       readonly kind: 'errand.begin'
       readonly request: string
       readonly attempt: number
-      /** Stays the same after a restart of the daemon. */
+      /** Identifies the command's process, even across a restart of the daemon. */
       readonly process: string
       readonly reboots: boolean
     }
-  /** The command that will begin under that act waits for a drain. */
+  /** A guarded command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
   | { readonly kind: 'errand.wanted'; readonly attempt: number }
-  /** Nothing here needs that act any more. */
+  /** No guarded command on this machine needs the disruption lock numbered `attempt` any more. */
   | { readonly kind: 'errand.cancel'; readonly attempt: number }
-  /** `fault`: why the command that the plan ordered failed or cannot begin; null if it succeeded. */
+  /** The result of a command in a rollout. `fault` is why it failed or cannot start, or null on success. */
   | { readonly kind: 'errand.verdict'; readonly attempt: number; readonly fault: string | null }
-  /** The machine stays up. `code`: null if nobody saw it. */
+  /** A guarded command exited without a reboot. `code` is its exit code, or null if that is unknown. */
   | { readonly kind: 'errand.over'; readonly process: string; readonly code: number | null }
-  /** Before a new era: which servers are left? `from`: whose datastore to keep (recover.ts). */
+  /** `muster recover` asks which servers are left. `from` names the server whose datastore to keep. */
   | {
       readonly kind: 'survey'
       readonly request: string
@@ -134,7 +131,7 @@ export type Event =
       readonly who: string
       readonly why: string | null
     }
-  /** Confirms an era that a survey here proposed. */
+  /** The operator confirms the new cluster generation (`era`) that `muster recover` proposed on this node. */
   | {
       readonly kind: 'recover'
       readonly request: string
@@ -143,19 +140,19 @@ export type Event =
     }
   /** A shutdown of the cluster has begun, has failed here, or is over. */
   | { readonly kind: 'shutdown'; readonly hold: ShutdownHold }
-  /** The cluster need not wait for this machine. */
+  /** This machine is being reset, and asks to be removed from the cluster. */
   | { readonly kind: 'leave' }
-  /** Another machine proved that it has this node's key: a copied disk. */
+  /** Another machine proved that it has this node's private key, which means that a disk was copied. */
   | { readonly kind: 'clone'; readonly address: string }
-  /** This disk belongs to this machine (`muster adopt`). */
+  /** The operator confirmed with `muster adopt` that this disk belongs to this machine. */
   | { readonly kind: 'adopt' }
 
 export type LogFields = Readonly<Record<string, string | number | boolean | null>>
 
-/** Carried out in order: nothing may happen before `persist` succeeded. */
+/** An action for the host. The host runs effects in order, and only after `persist` has succeeded. */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
-  /** Written before `persist`, so that the levels are on disk whenever the genesis is. */
+  /** Saves the initial members' format levels. It runs before `persist`, so they are on disk with the genesis. */
   | { readonly kind: 'founder-levels'; readonly levels: FounderLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
@@ -173,22 +170,22 @@ export type Effect =
   | { readonly kind: 'os'; readonly order: OsOrder }
   | { readonly kind: 'serving'; readonly order: ServingOrder | null }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
-  /** Kept beside the state; a failed write does no harm. */
+  /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'silence'; readonly silence: KeptSilence }
-  /** Report when this process is gone. */
+  /** Asks the host to report when a guarded command's process has exited. */
   | { readonly kind: 'errand'; readonly process: string }
-  /** Null once this machine's turn is over. */
+  /** The guarded command to run for a rollout, or null once this machine's rollout step is over. */
   | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }
-  /** Exactly one for each command. */
+  /** The answer to a command. Each command gets exactly one. */
   | ({ readonly kind: 'answer'; readonly request: string } & CommandAnswer)
   | { readonly kind: 'surveyed'; readonly request: string; readonly survey: RecoverySurvey }
-  /** Disconnect and refuse them. Always the whole list. */
+  /** Disconnects and blocks revoked peers. `peers` is always the complete list. */
   | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
   /**
-   * `generation` counts rotations: with an older token only members may connect. `secret`: null while unknown
-   * here.
+   * Passes the rotated network secret to the host, or null if this node has not received it yet. `generation` counts
+   * token rotations. Only existing members may connect with an older token.
    */
   | {
       readonly kind: 'network-secret'
@@ -196,7 +193,7 @@ export type Effect =
       readonly genesis: Digest
       readonly secret: Secret<Uint8Array> | null
     }
-  /** An exception in what only describes (status/guard.ts). It is repeated as long as it happens. */
+  /** Reports an exception in status reporting (status/guard.ts). It is emitted each time the exception occurs. */
   | { readonly kind: 'bug'; readonly part: string; readonly error: unknown }
   | {
       readonly kind: 'log'

@@ -1,10 +1,10 @@
 /**
- * Where a node gets a large file that all need: from a member that has more of it, or from the origin if
- * nobody has. So the origin serves one download.
+ * Chooses where to download a large file that all nodes need. A node prefers a member that has more of the file, so
+ * that the origin (the file's URL) serves only one download.
  *
  *     origin ─▶ b (60 MB) ─▶ d (59 MB) ─▶ a (58 MB) ─▶ c (57 MB)
  *
- * Each link carries one copy each way, so ten machines need about as long as one.
+ * Each link carries one copy in each direction, so ten machines take about as long as one.
  */
 import { sha256 } from '@noble/hashes/sha2.js'
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'
@@ -12,35 +12,35 @@ import * as z from 'zod'
 import { compareText, type Millis, type NodeId } from './base/ids.ts'
 import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from './base/timing.ts'
 
-/** Larger than any OS image. */
+/** The size limit for a shared file. It is larger than any OS image. */
 export const ARTEFACT_BYTES_MAX = 16 * 1024 ** 3
 
 export const artefactSchema = z.strictObject({
   sha256: z.string().regex(/^[0-9a-f]{64}$/, 'a SHA-256 in lower-case hexadecimal is needed'),
   size: z.number().int().min(0).max(ARTEFACT_BYTES_MAX).nullable(),
-  /** http, https or file; null if only peers or a local path have it. */
+  /** An http, https or file URL. Null if the file is available only from peers or a local path. */
   url: z.string().max(2_048).nullable(),
   name: z.string().min(1).max(128),
 })
 export type Artefact = Readonly<z.infer<typeof artefactSchema>>
 
-/** As another member last reported. */
+/** Another member's download progress for a file, as last reported. */
 export interface FileHolder {
   readonly id: NodeId
-  /** From the start of the file. */
+  /** How many bytes the member has, counted from the start of the file. */
   readonly bytes: number
   readonly isWhole: boolean
   readonly wants: boolean
-  /** Downloads from the origin. */
+  /** Whether the member is downloading from the file's origin URL. */
   readonly asks: boolean
-  /** Downloads from another member. */
+  /** Whether the member is downloading from another member. */
   readonly follows: boolean
   readonly failed: boolean
-  /** They download from it, and began before this node. */
+  /** How many nodes started downloading from this member before the local node did. */
   readonly followers: number
-  /** At another site. */
+  /** Whether the member is at another site. */
   readonly isFar: boolean
-  /** Slower than any link should be. */
+  /** Whether transfers from the member are abnormally slow. */
   readonly isSlow: boolean
   readonly movedAt: Millis
 }
@@ -53,25 +53,25 @@ export interface SourceView {
   readonly size: number | null
   readonly source: NodeId | 'origin' | null
   readonly idleSince: Millis
-  /** Wait for a source that serves nobody else, but not for ever. */
+  /** Whether this node is still willing to wait for a source that is not serving another node. */
   readonly isPatient: boolean
   /** When the origin may be tried again after a failure; null if there is no origin. */
   readonly originAt: Millis | null
-  /** Those that have answered, except with bad data. */
+  /** The members that have reported their progress, except those that sent corrupt data. */
   readonly others: readonly FileHolder[]
   readonly isComplete: boolean
 }
 
 export type FileSource =
-  /** Unless more than `others` download from this member already. */
+  /** Download from this member, unless it is already serving more than `others` nodes. */
   | { readonly kind: 'member'; readonly id: NodeId; readonly others: number }
   | { readonly kind: 'origin' }
   | { readonly kind: 'none'; readonly why: string }
 
-/** A node serves this many at once; the second only if that beats waiting. */
+/** How many downloads a node serves at once. The second slot is used only if that is faster than waiting. */
 export const FOLLOWERS_MAX = 2
 
-/** Rendezvous hashing (Thaler and Ravishankar, 1998): the same order on all nodes, another for each file. */
+/** Orders nodes per file by rendezvous hashing (Thaler and Ravishankar, 1998). All nodes get the same order. */
 export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[] {
   const score = (id: NodeId): string => bytesToHex(sha256(utf8ToBytes(`muster origin ${artefact} ${id}`)))
   return nodes
@@ -81,16 +81,14 @@ export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[
 }
 
 /**
- * Ask again on any news, also during a download: there may be a better source.
- *
- * A node follows only members with strictly more bytes, and never overtakes its source, so there are no
- * circles.
+ * Chooses the download source. Call this on every update, even during a download, because a better source may appear.
+ * Cycles cannot form, because a node picks only members with more bytes and never overtakes its source.
  */
 export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FileHolder): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
-  // A node that has caught up with its source waits with it.
+  // A node that has caught up with its source keeps that source, unless the source has stalled.
   const ahead = others.filter(
     (other) => other.isWhole || other.bytes > bytes || (other.id === source && !isStalled(other)),
   )
@@ -102,7 +100,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (best !== undefined) {
     if (best.followers > 0 && isAnotherSoon(view))
       return none('an idle machine will soon have more of the file')
-    // One machine per site fetches over the line between sites; the others there get it from that one.
+    // Only one machine per site downloads over the link between sites. The others download from that machine.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
     if (!isOwnTurn(view, rivals)) return none('another machine at this site gets it first')
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
@@ -114,7 +112,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // Nodes with less follow this one.
+  // Only nodes with equal progress compete for the origin. Nodes with fewer bytes will download from this node.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
@@ -122,10 +120,9 @@ export function chooseSource(view: SourceView): FileSource {
 }
 
 /**
- * Two nodes that share a source take twice as long, and so do all behind them.
- *
- * Example: b and c (60 MB) both download from a, and d (58 MB) from b. If c stops, d soon has more than 60
- * MB, and c downloads from d, with all of its bandwidth.
+ * Whether an idle source will be available soon. Sharing a source halves the speed of every node downstream. For
+ * example, b and c (60 MB) both download from a, and d (58 MB) from b. If c pauses, d soon passes 60 MB, and c can
+ * download from d at full speed.
  */
 function isAnotherSoon({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
@@ -134,7 +131,7 @@ function isAnotherSoon({ others, bytes, size, now, isPatient }: SourceView): boo
   return isPatient && others.some((other) => isSoon(other) && now - other.movedAt < CONTENT_STALL_MS)
 }
 
-/** Keeps the current source unless another is better. Undefined if all serve enough nodes. */
+/** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
 function bestOf(
   holders: readonly FileHolder[],
   { self, sha256, source }: SourceView,
@@ -146,7 +143,7 @@ function bestOf(
   const equals = free.filter((holder) => rank(holder) === least)
   const kept = equals.find(({ id }) => id === source)
   if (kept !== undefined || equals.length < 2) return kept ?? equals[0]
-  // Each node has its own order, or all would pick the same one.
+  // Break ties differently on each node, so that the nodes do not all pick the same source.
   const [first] = originOrder(
     `${sha256} ${self}`,
     equals.map(({ id }) => id),
@@ -154,7 +151,7 @@ function bestOf(
   return equals.find(({ id }) => id === first)
 }
 
-/** The first in the order goes, each next one a turn later if nothing has come by then. */
+/** Whether this node may start downloading. Competing nodes start in hash order, CONTENT_TURN_MS apart. */
 function isOwnTurn({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true

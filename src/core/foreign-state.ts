@@ -1,6 +1,6 @@
 /**
- * Does the state on this disk belong to this machine? If the disk was moved or copied, does not survive a
- * reboot, or lost promises, the node takes no part until a person decides or the cause is gone.
+ * Checks that the state on disk is safe to use on this machine. If the state was moved, copied or damaged, or does not
+ * survive a reboot, the node is blocked until an operator intervenes or the cause goes away.
  */
 
 import { has } from './base/levels.ts'
@@ -25,7 +25,7 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
   const { state } = step
   const known = state.durable.fingerprint
   if (given.standIn?.code === 'boot.recovery') {
-    // Its state is a copy in memory, whatever `allow_ephemeral` says.
+    // The recovery system has only an in-memory copy of the state, so it is blocked even with `allow_ephemeral`.
     state.blocked = { ...given.standIn, code: 'boot.recovery' }
   } else if (given.damaged !== null) {
     // The node's promises and votes are lost, so it must never promise or vote again (rule 2).
@@ -63,18 +63,18 @@ function keepSigns({ state, effects }: Step, signs: HardwareIds): void {
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
 }
 
-/** A new era may begin with a plan from before the level rose. */
+/** Whether hardware IDs go in the state file. They stay there even if a recovery lowers the format level. */
 const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
   hardware !== undefined || has(certified?.plan, 'state.hardware')
 
-/** Moves the hardware's IDs into the state once its level allows, and keeps them current there. */
+/** Stores the current hardware IDs in the state file, once the format level allows that. */
 export function storeHardware(step: Step): void {
   const { knownSigns, durable } = step.state
   if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable))
     persist(step, { hardware: knownSigns })
 }
 
-/** `muster adopt` */
+/** Implements `muster adopt`, which binds the state of a moved disk to this machine. */
 export function adoptMachine(step: Step): void {
   const { state } = step
   if (state.blocked?.code !== 'state.other-machine') return
@@ -84,7 +84,7 @@ export function adoptMachine(step: Step): void {
   goOn(step)
 }
 
-/** The node begins as after a start. */
+/** Unblocks the node unless another reason applies, and rejoins consensus as after a restart. */
 function goOn(step: Step): void {
   const { state } = step
   const oldCopy = isOldCopy(state) ? OLD_COPY : null

@@ -1,4 +1,4 @@
-/** Orders for the host, from the certified plan and this node's permits. */
+/** Sends the host its desired state ("orders"), derived from the certified plan and this node's permits. */
 
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
@@ -21,7 +21,7 @@ export function giveHostOrders(step: Step): void {
   tellNetworkSecret(step)
 }
 
-/** Compares the inputs, which is cheaper than making the orders again. */
+/** Updates the desired mesh and distribution state. To save CPU, each is rebuilt only if its inputs changed. */
 function orderMeshAndDistribution(step: Step): void {
   const { state } = step
   const { lastOrders, distribution } = state
@@ -63,7 +63,7 @@ function orderMeshAndDistribution(step: Step): void {
   }
 }
 
-/** Few machines have slots. */
+/** Updates the desired state of the A/B slots. Inputs are not cached, because few machines have slots. */
 function orderSlots(step: Step): void {
   const { lastOrders } = step.state
   const order = osOrder(step)

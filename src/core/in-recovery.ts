@@ -1,9 +1,9 @@
 /**
- * A machine in its recovery system says so, and does nothing else. Its state is a copy in memory, so whatever it
- * signed or promised would be forgotten (rule 2): it reads no message, and sends none but `trouble`.
+ * Restricts a machine that has booted its recovery system to reporting that fact. Its state is an in-memory copy, so it
+ * would forget anything that it signed (rule 2). It ignores all messages, and sends only `trouble` messages.
  *
- * To the others that message is no sign of life. The machine runs neither pods nor a datastore, so its pods move and
- * its place as a server is filled as if it were off.
+ * Peers do not count the machine as alive, because it runs neither pods nor a datastore. Its pods are moved and its
+ * server role is reassigned as if it were powered off.
  */
 import type { NodeId } from './base/ids.ts'
 import type { Step } from './base/step.ts'
@@ -15,7 +15,7 @@ import { handleSharedProblem } from './status/shared-problems.ts'
 
 const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.recovery'
 
-/** @returns whether all is done with this message */
+/** Intercepts messages to or from a recovery system. Returns true if the message needs no further handling. */
 export function isAboutRecovery(step: Step, from: NodeId, message: Message): boolean {
   const { state, now } = step
   if (isRecovery(state)) return true
@@ -23,12 +23,12 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
     handleSharedProblem(step, from, message)
     return true
   }
-  // Any other message is from its own system.
+  // Any other message shows that the peer is running its normal system again.
   if (isInRecovery(state, from, now)) state.sharedProblems.others.delete(from)
   return false
 }
 
-/** Reports at once, because a new connection looks like a sign of life. @returns whether this is recovery */
+/** Returns true in the recovery system, and reports that at once, so that a new peer does not count it as alive. */
 export function meetsRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
   state.sharedProblems.tellAt = now

@@ -1,4 +1,4 @@
-/** This node's WireGuard peers: all members of the plan, with the endpoints from their records. */
+/** Computes this node's WireGuard peers: all members of the plan, with the endpoints from their gossip records. */
 
 import { compareText } from './base/ids.ts'
 import { departureOf, planOf } from './consensus/voters.ts'
@@ -27,7 +27,7 @@ export function meshOrder(state: NodeState): MeshOrder | null {
   }
 }
 
-/** A member's key never changes, and is left out. */
+/** Serialises the mesh configuration to detect changes. WireGuard keys are omitted, because they never change. */
 export const meshOrderText = ({ mode, address, cidr, name, peers }: MeshOrder): string =>
   [
     ...[mode, address, cidr, name],
@@ -37,15 +37,15 @@ export const meshOrderText = ({ mode, address, cidr, name, peers }: MeshOrder): 
   ].join('\n')
 
 export interface MeshName {
-  /** In full: `rack-2.shop-12.muster`. */
+  /** The fully qualified host name, such as `rack-2.shop-12.muster`. */
   readonly name: string
   readonly address: string
 }
 
-/** Top-level domain of all names. Nobody can register it. */
+/** The top-level domain of all mesh host names. It cannot be registered in the public DNS. */
 const TOP = 'muster'
 
-/** Without a mesh the addresses are the LAN's own, and so are their names. */
+/** Returns the members' mesh host names. Without a mesh there are none, because the LAN provides the names. */
 export function meshNames({ mode, network, name, address, peers }: MeshOrder): readonly MeshName[] {
   if (mode === 'none' || name === null) return []
   return [{ name, address }, ...peers]

@@ -1,18 +1,17 @@
 /**
- * A node's life: `step(state, event) → effects`, the same function in production and in the simulator.
+ * The core's entry point: `step(state, event) → effects`. The daemon and the simulator run the same function.
  *
- * The stages, in order:
- *   discovering   until enough machines of the network are in sight, or one that has a genesis
- *   founding      until a quorum of machines has accepted one genesis            (founding.ts)
- *   joining       has a genesis, is in no plan yet: asks a server                (joining.ts, admission.ts)
- *   meshing       is in the plan: interface and paths to all who are alive       (mesh-order.ts)
- *   distributing  server: until its member of the datastore is a healthy voter   (distribution.ts, permits.ts)
- *   ready         everything that the plan wants of it is true
- *   leaving       a server on its way out: its datastore first, then its vote    (server-replacement.ts)
- *   blocked       a question for a person: reports, but neither founds, votes nor joins
+ * A node passes through these stages:
+ *   discovering   looks for enough machines to form a cluster, or for an existing cluster
+ *   founding      waits until a quorum of machines has accepted one genesis (bootstrap.ts)
+ *   joining       has a genesis, and asks a server for admission (joining.ts, admission.ts)
+ *   meshing       is a member, and sets up WireGuard paths to all live peers (mesh-order.ts)
+ *   distributing  on a server, waits until its datastore member is a healthy voter (distribution.ts, permits.ts)
+ *   ready         has reached the state that the plan specifies
+ *   leaving       on a server, leaves the datastore and then the voters (server-replacement.ts)
+ *   blocked       needs an operator; reports its status, but does not bootstrap, vote or join
  *
- * The host writes and fsyncs `persist` first, and does nothing else until that succeeded: no message speaks
- * of what is not on disk.
+ * The host fsyncs `persist` before it runs any other effect, so no message depends on state that is not on disk.
  */
 
 import { sameItems } from './base/codec.ts'
@@ -208,7 +207,7 @@ export function start(
   return { state, effects: finish(step) }
 }
 
-/** @param isBehind more events are already waiting */
+/** Handles one event and returns the effects. `isBehind` is true if more events are already queued. */
 export function step(
   crypto: Crypto,
   state: NodeState,
@@ -339,23 +338,21 @@ function handleEvent(step: Step, event: Event): void {
 }
 
 /**
- * The event comes first: a process that slept must hear its waiting messages before it concludes anything
- * from silence.
- *
- * Each stage reads what the ones before it wrote in this very step, or it would wait for the next wake-up:
+ * Runs the periodic logic after each event. The event is handled first, so that a process that was paused sees its
+ * queued messages before any timeout fires. The order matters, because each stage reads what earlier stages wrote:
  *
  *     stage             reads                               writes
  *     takePart          the event                           whether this node takes part, and in which cluster
- *     tickReplication   that                                the leader, the certified plan
- *     keepLock           both                                permits, and the signed result that ends an act
- *     tickHeartbeats         that result, to tell the leader     for a leader: its view of the cluster
- *     proposeChanges    that view                           for a leader: the next changes of the plan
+ *     tickReplication   whether this node takes part        the leader, the certified plan
+ *     keepLock          the leader, the plan                permits, and the signed result that releases the lock
+ *     tickHeartbeats    the signed result                   for a leader: its view of the cluster
+ *     proposeChanges    the leader's view                   for a leader: the next changes of the plan
  *     askForMissing     the leader, the plan
- *     giveHostOrders        the plan, the permits
+ *     giveHostOrders    the plan, the permits
  *     tickManifests     the plan, the leader's heartbeats   which manifests k3s or k0s may see
  *     tickAddress       the voters, the permits             who has the shared address
- *     tickFailover      the plan, who was heard             which machines Kubernetes is to give up
- *     showAll           all of it, for others and for people
+ *     tickFailover      the plan, peer liveness             which machines to mark as failed
+ *     showAll           everything                          gossip, recovery reports and problems
  */
 function finish(step: Step): Effect[] {
   takePart(step)
@@ -377,7 +374,7 @@ function finish(step: Step): Effect[] {
   return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }
 
-/** @until 15 */
+/** Converts an outgoing message to the old format if the receiver runs 0.2.0. @until 15 */
 const forReceiver = (state: NodeState, effect: Effect): Effect =>
   effect.kind === 'send' && levelOfPeer(state, effect.to) <= FIRST_LEVEL
     ? { ...effect, message: toOldMessage(effect.message, state.claim.name) }
@@ -385,25 +382,25 @@ const forReceiver = (state: NodeState, effect: Effect): Effect =>
 
 function takePart(step: Step): void {
   tickClone(step)
-  // Others must know whether a founder is too far away to serve.
+  // Update the server preference before bootstrap, so that peers know if this node's latency is too high.
   tickServerLatency(step)
   tickBootstrap(step)
   enterCluster(step)
   tickGenerations(step)
-  // A node may have to ask what it has signed before it votes.
+  // A voter joins consensus only after it has checked that its disk is not a stale copy.
   if (tickRecall(step)) beginReplication(step, false)
 }
 
 function keepLock(step: Step): void {
   tickServingOrder(step)
-  // The machine's health decides which permits it asks for, and whether it may decline.
+  // Evaluate the machine's health first. It decides which permits to request, and whether to release the lock.
   tickOsRolloutStep(step)
   tickHeldLock(step)
   tickDecline(step)
   tickGuardedCommand(step)
 }
 
-/** `tickPriorities` needs the newest plan, so it waits while the other two have a change under way. */
+/** Lets the leader propose plan changes. `tickPriorities` needs the newest plan, so it waits for pending ones. */
 function proposeChanges(step: Step): void {
   tickMembership(step)
   tickCommands(step)
@@ -417,7 +414,7 @@ function askForMissing(step: Step): void {
 }
 
 function showAll(step: Step): void {
-  // Before gossip, which spreads the new record.
+  // Renew this node's record first, so that the gossip round spreads the new version.
   showChanges(step)
   tickGossip(step)
   tickRecover(step)
@@ -443,11 +440,11 @@ function enterCluster(step: Step): void {
     for (const peer of state.links.keys()) send(step, peer, { kind: 'genesis.share', certified: genesis })
   renewRecord(step)
   announce(step)
-  // The founder stands for leader at once. If it is no server, the first server does.
+  // The bootstrap proposer starts the first election immediately. If it is an agent, the first server does.
   const leads = genesis.genesis.voters.includes(founding.candidate ?? state.id)
     ? isOwn
     : genesis.genesis.voters[0] === state.id
-  // A voter that accepted no genesis in this run may have an old disk, so it asks others what it has signed.
+  // Unless this process accepted the genesis itself, the disk may be a stale copy, so ask peers what it has signed.
   if (!hasAccepted) beginRecall(step)
   beginReplication(step, leads)
 }

@@ -1,9 +1,10 @@
 /**
- * All messages between cores, under their released names. A schema checks only the shape. The connection
- * (noise) proves the sender's ID, so a message is signed only to convince a third party.
+ * Defines all messages between nodes, under their released names (`era` is a cluster generation ID, and `act` is the
+ * disruption lock). Schemas check only the shape. The Noise connection authenticates the sender, so data is signed only
+ * if a third party must verify it.
  *
- * Keys that this release does not know are dropped, so a later one can add some. Only what is signed or hashed is
- * strict: it grows with the format level (base/levels.ts).
+ * Unknown keys are dropped, so later releases can add keys. Signed or hashed data is parsed strictly, and changes only
+ * with the format level (base/levels.ts).
  */
 import * as z from 'zod'
 import { decode, encode } from './base/codec.ts'
@@ -41,7 +42,7 @@ export const promiseSchema = z.strictObject({
 })
 export type BootstrapPromise = z.infer<typeof promiseSchema>
 
-/** The promises that allowed a proposal in this term. */
+/** One Paxos round of a genesis proposal, with the promises that authorised it. */
 export const layerSchema = z.strictObject({
   term: termSchema,
   candidate: nodeIdSchema,
@@ -51,8 +52,8 @@ export const layerSchema = z.strictObject({
 export type ProposalLayer = z.infer<typeof layerSchema>
 
 /**
- * A genesis with its justification. The first layer's promises named none; each later layer adopted it as the
- * highest accepted one that its promises named.
+ * A proposed genesis with the Paxos rounds (`layers`) that justify it. The first round's promises reported no accepted
+ * genesis. Each later round adopted this genesis as the highest accepted one in its promises.
  */
 export const proposalSchema = z.strictObject({
   genesis: genesisSchema,
@@ -107,7 +108,7 @@ export type DatastoreView = z.infer<typeof datastoreViewSchema>
 const factsSchema = z.object({
   stage: stageSchema,
   mesh: z.boolean(),
-  /** `damaged`: it crashes at every start. */
+  /** The state of the node's datastore member. `damaged` means that it crashes at every start. */
   datastore: datastoreViewSchema.extend({ damaged: z.literal(true).optional() }).nullable(),
   distribution: z
     .object({
@@ -118,17 +119,17 @@ const factsSchema = z.object({
       problem: z.string().max(400).nullable(),
     })
     .nullable(),
-  /** Signed result of its act, until the plan shows it. */
+  /** The signed result of the node's work under the disruption lock. It is resent until the plan records it. */
   outcome: outcomeSchema.nullable(),
   decline: declineSchema.nullable(),
   os: osFactsSchema.nullable(),
-  /** No A/B slots: no image's rollout waits for this node. */
+  /** Whether the node lacks A/B slots. OS image rollouts do not wait for such a node. */
   slotless: z.boolean(),
   ran: ranSchema.nullable(),
   serving: servingReportSchema.optional(),
-  /** Plan index when the node went down without an act, until the history has it. */
+  /** The plan index at which the node rebooted without the disruption lock. Sent until the history records it. */
   unguarded: countSchema.nullable(),
-  /** Round trips to servers that are not near. */
+  /** The round-trip times from this node to distant servers. */
   far: z
     .array(z.object({ id: nodeIdSchema, ms: countSchema }))
     .max(8)
@@ -136,20 +137,20 @@ const factsSchema = z.object({
 })
 export type NodeFacts = z.infer<typeof factsSchema>
 
-/** The leader's, or only its changes since the reader's version. */
+/** The leader's view of the cluster, either complete or as the changes since the receiver's version. */
 const viewSchema = z.object({
   version: countSchema,
-  /** `nodes` is complete. A reader with another term's view starts afresh. */
+  /** Whether `nodes` is complete. A receiver whose view is from another term needs a complete view. */
   whole: z.boolean(),
   nodes: z.array(aliveSchema).max(RECORDS_MAX),
   datastore: datastoreViewSchema.nullable(),
-  /** What a rollout of an image waits for. */
+  /** What an OS image rollout is waiting for, as text for the status. */
   ahead: z.string().max(160).optional(),
   /** The apps that a rollout waits for between two machines. */
   apps: z.string().max(400).optional(),
-  /** The next leader continues with these. */
+  /** The unready apps that rollouts do not wait for. They are shared so that the next leader knows them. */
   excused: z.array(excusedAppsSchema).max(8).optional(),
-  /** Of the shared address. */
+  /** The server that holds the shared address. */
   holder: nodeIdSchema.optional(),
 })
 export type LeaderView = z.infer<typeof viewSchema>
@@ -161,33 +162,33 @@ const partSchema = z
   .max(RECORD_BUCKETS - 1)
 
 export const messageSchema = z.discriminatedUnion('kind', [
-  // gossip.ts
+  // Gossip (gossip.ts)
   z.object({
     kind: z.literal('digest'),
     records: z.string().length(16),
     genesis: digestSchema.nullable(),
     plan: z.object({ term: termSchema, index: countSchema }).nullable(),
-    /** Null in the first era, nearly always the only one. */
+    /** The sender's cluster generation ID. Null in the first generation, which is usually the only one. */
     era: digestSchema.nullable(),
     pull: z.boolean(),
   }),
   z.object({
     kind: z.literal('inventory'),
     seqs: z.array(z.tuple([nodeIdSchema, countSchema])).max(RECORDS_MAX),
-    /** Buckets covered; null: all. */
+    /** The record buckets that this inventory covers, or null for all buckets. */
     parts: z.array(partSchema).max(RECORD_BUCKETS).nullable(),
     pull: z.boolean(),
   }),
   z.object({
     kind: z.literal('summary'),
-    /** First 8 hexadecimal digits of each bucket's hash; `digest` has the whole store's. */
+    /** The first 8 hexadecimal digits of each record bucket's hash. */
     parts: z.array(z.string().length(8)).length(RECORD_BUCKETS),
   }),
   z.object({
     kind: z.literal('records'),
     records: z.array(signedRecordSchema).max(RECORDS_PER_MESSAGE),
   }),
-  // founding.ts
+  // Paxos messages that form the cluster (bootstrap.ts)
   z.object({
     kind: z.literal('prepare'),
     term: termSchema,
@@ -214,7 +215,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   }),
   z.object({ kind: z.literal('genesis.pull') }),
   z.object({ kind: z.literal('genesis.share'), certified: certifiedGenesisSchema }),
-  // replication.ts
+  // Raft elections and replication (election.ts, replication.ts)
   z.object({
     kind: z.literal('poll'),
     pre: z.boolean(),
@@ -229,7 +230,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: digestSchema,
     term: termSchema,
     granted: z.boolean(),
-    /** For the leader record. Only on granted votes, not on pre-votes. */
+    /** The voter's signature, for the leader's DHT record. Null for rejections and pre-votes. */
     signature: signatureSchema.nullable(),
   }),
   z.object({
@@ -258,7 +259,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     plan: digestSchema,
     signatures: z.array(planSignatureSchema).max(16),
   }),
-  /** Leadership transfer. */
+  /** Transfers leadership to `successor` (Raft's TimeoutNow). */
   z.object({
     kind: z.literal('resign'),
     era: digestSchema,
@@ -272,10 +273,10 @@ export const messageSchema = z.discriminatedUnion('kind', [
     certified: certifiedPlanSchema.omit({ plan: true }),
     patch: planPatchSchema,
   }),
-  // eras.ts
+  // Exchange of cluster generations (generations.ts)
   z.object({ kind: z.literal('era.pull'), era: digestSchema }),
   z.object({ kind: z.literal('era.share'), era: generationSchema }),
-  // recover.ts
+  // Status queries of `muster recover` (recover.ts)
   z.object({ kind: z.literal('survey'), era: digestSchema }),
   z.object({
     kind: z.literal('survey.word'),
@@ -290,19 +291,19 @@ export const messageSchema = z.discriminatedUnion('kind', [
       .object({
         epoch: countSchema,
         healthy: z.boolean(),
-        /** Names; empty if unknown. */
+        /** The names of the datastore's voting members. Empty if they are unknown. */
         voters: z.array(z.string().max(64)).max(16),
         logIndex: countSchema.nullable(),
       })
       .nullable(),
   }),
-  // heartbeats.ts
+  // Heartbeats (heartbeats.ts)
   z.object({
     kind: z.literal('lead'),
     era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
-    /** Every voter has a plan this new. Only in a cluster with manifests (datastore/manifest-lease.ts). */
+    /** The plan index that all voters have reached. Sent only if there are manifests (manifest-lease.ts). */
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
   }),
@@ -311,65 +312,65 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
-    /** The sender's view version. */
+    /** The version of the leader's view that the sender has received. */
     seen: countSchema,
-    /** Null: unchanged since the last beat with facts. */
+    /** The sender's status, or null if it has not changed since it was last sent. */
     facts: factsSchema.nullable(),
   }),
   z.object({
     kind: z.literal('beat.answer'),
     era: generationTagSchema,
     term: termSchema,
-    /** `me`: the sender. An ID has 53 bytes, and a leader sends this all the time. */
+    /** The leader's ID, or `me` if the sender is the leader. This saves a 53-byte ID in a frequent message. */
     leader: z.union([z.literal('me'), nodeIdSchema]).nullable(),
     planIndex: countSchema,
     view: viewSchema.nullable(),
   }),
-  // shared-address/lease.ts: sent only if the cluster has a shared address
+  // The shared address lease, if the cluster has a shared address (shared-address/lease.ts)
   z.object({
     kind: z.literal('address.ask'),
-    /** First digits of a hash of the sender's voters. */
+    /** A truncated hash of the voter set that the sender knows. */
     voters: z.string().length(16),
-    /** The answer repeats both. */
+    /** The sender's session ID. The answer repeats `run` and `asked` to identify the request. */
     run: z.string().length(16),
     asked: countSchema,
-    /** The sender has the lease. */
+    /** Whether the sender already holds the lease, which makes this request a renewal. */
     holds: z.boolean(),
-    /** It has the address, too: a machine outside of the cluster may answer for it. */
+    /** Whether the sender has configured the address. It has not if a machine outside the cluster is using it. */
     isSet: z.boolean(),
-    /** 0: going down. 1: up, but Kubernetes does not answer. 2: healthy. */
+    /** The sender's health. 0: going down. 1: up, but Kubernetes does not answer. 2: healthy. */
     fitness: z.union([z.literal(0), z.literal(1), z.literal(2)]),
   }),
   z.object({
     kind: z.literal('address.answer'),
     run: z.string().length(16),
     asked: countSchema,
-    /** `taken`: promised to another server. */
+    /** `taken` means that the voter has reserved the address for another server. */
     answer: z.enum(['granted', 'refused', 'taken']),
   }),
   z.object({
     kind: z.literal('address.release'),
     run: z.string().length(16),
-    /** Of the last request that is void. */
+    /** The timestamp of the latest lease request that this release cancels. */
     asked: countSchema,
   }),
-  // failover/lost-machines.ts
+  // Failure detection (failover/lost-machines.ts)
   z.object({
     kind: z.literal('probe'),
-    /** The answer repeats both. */
+    /** The sender's session ID. The answer repeats `run` and `asked` to identify the request. */
     run: z.string().max(64),
     asked: countSchema,
-    /** To try. Without any, the sender only wants an answer. */
+    /** The machines to probe. An empty list makes the message a simple ping. */
     nodes: z.array(nodeIdSchema).max(PROBED_MAX),
   }),
   z.object({
     kind: z.literal('probe.answer'),
     run: z.string().max(64),
     asked: countSchema,
-    /** Null if it tried none. */
+    /** The machines that did not respond, or null if the sender ran no probe. */
     unreachable: z.array(nodeIdSchema).max(PROBED_MAX).nullable(),
   }),
-  // admission.ts
+  // Joining an existing cluster (admission.ts)
   z.object({ kind: z.literal('join'), era: digestSchema, record: signedRecordSchema }),
   z.object({
     kind: z.literal('join.answer'),
@@ -377,12 +378,12 @@ export const messageSchema = z.discriminatedUnion('kind', [
     leader: nodeIdSchema.nullable(),
     state: z.enum(['queued', 'elsewhere', 'pending', 'full']),
   }),
-  // recall.ts
+  // A starting voter's check for a stale disk (recall.ts)
   z.object({ kind: z.literal('recall'), era: digestSchema }),
   z.object({
     kind: z.literal('recalled'),
     era: digestSchema,
-    /** The receiver's latest signed entry and vote that the sender knows. */
+    /** The latest entry that the receiver has signed, as far as the sender knows. */
     entry: z
       .object({
         before: z.array(nodeIdSchema).max(16),
@@ -402,7 +403,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
       })
       .nullable(),
   }),
-  // command-routing.ts
+  // Operator commands (command-routing.ts)
   z.object({ kind: z.literal('command'), era: digestSchema, ordered: orderedCommandSchema }),
   z.object({
     kind: z.literal('command.answer'),
@@ -413,10 +414,10 @@ export const messageSchema = z.discriminatedUnion('kind', [
     hint: z.string().max(512).nullable(),
     later: z.boolean(),
   }),
-  // shared-problems.ts
+  // Problems that nodes report to their peers (shared-problems.ts)
   z.object({
     kind: z.literal('trouble'),
-    /** Null: the problem is gone. */
+    /** The sender's problem, or null once it is resolved. */
     problem: z
       .object({
         code: z.string().max(64),
@@ -427,10 +428,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** The sender is the machine's recovery system (in-recovery.ts). */
     inRecovery: z.literal(true).optional(),
   }),
-  // departure.ts
-  /** The sender is being reset. */
+  /** The sender is being reset, and asks to be removed from the cluster (departure.ts). */
   z.object({ kind: z.literal('leave'), era: digestSchema }),
-  // locks/permits.ts
+  // Permits for the holder of the disruption lock (locks/permits.ts)
   z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,
@@ -446,7 +446,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     nonce: z.string().min(1).max(64),
     signature: signatureSchema,
   }),
-  // secrets.ts
+  // Distribution of the agent secret (secrets.ts)
   z.object({ kind: z.literal('secret.ask'), era: digestSchema, generation: countSchema }),
   z.object({
     kind: z.literal('secret'),
@@ -458,7 +458,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
 export type Message = z.infer<typeof messageSchema>
 export type MessageOf<K extends Message['kind']> = Extract<Message, { kind: K }>
 
-/** Room for a plan with 4,096 members and its chain. */
+/** The message size limit. It fits a plan with 4,096 members and its history of voter changes. */
 export const MESSAGE_BYTES_MAX = 2 * 1024 * 1024
 
 export class ProtocolError extends Error {
@@ -468,7 +468,7 @@ export class ProtocolError extends Error {
 
 export const encodeMessage = (message: Message): Uint8Array => encode(message)
 
-/** @throws ProtocolError */
+/** @throws ProtocolError if the message is too large or malformed */
 export function decodeMessage(bytes: Uint8Array): Message {
   if (bytes.length > MESSAGE_BYTES_MAX)
     throw new ProtocolError(`message of ${bytes.length} bytes is too large`)

@@ -1,3 +1,4 @@
+/** Dispatches each message from a peer to its handler. */
 import { assertNever, type NodeId } from './base/ids.ts'
 import { type Step, send } from './base/step.ts'
 import { RECORDS_MAX } from './base/timing.ts'
@@ -39,7 +40,7 @@ import type { Message, MessageOf, NodeFacts } from './protocol.ts'
 import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './shared-address/lease.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
-/** When the list is full, strangers are dropped first: anyone with the token can invent IDs. */
+/** Records when a peer was last heard. A full map evicts non-members, since any token holder can create IDs. */
 export function noteAlive(step: Step, from: NodeId): void {
   const { heard, links, durable } = step.state
   if (!heard.has(from) && heard.size >= RECORDS_MAX) {

@@ -1,4 +1,4 @@
-/** All that a node knows: plain data, in a defined order. */
+/** Defines a node's durable and in-memory state. It is plain data with a deterministic iteration order. */
 import * as z from 'zod'
 import { type Digest, type Millis, type NodeId, term } from './base/ids.ts'
 import { levelNeeded, levelOf } from './base/levels.ts'
@@ -49,32 +49,32 @@ import type { ShutdownHold } from './shutdown/order.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
 import type { SinceClock } from './status/since.ts'
 
-/** Written whole, and fsynced before any message that depends on it is sent. */
+/** The state on disk. It is written in full, and fsynced before any message that depends on it is sent. */
 export const durableSchema = z.strictObject({
   version: z.literal(1),
-  /** Of the machine that this state was made on. */
+  /** The hashed unique ID of the machine that created this state. */
   fingerprint: digestSchema.nullable(),
-  /** Of that machine, too. At level 15 they are in a file beside the state. */
+  /** The hardware IDs of the machine that owns this state. Format level 15 stores them in a separate file. */
   hardware: hardwareIdsSchema.optional(),
-  /** Own records' numbers are reserved up to here. */
+  /** The highest sequence number reserved for this node's gossip records. */
   seq: countSchema,
   founding: z.strictObject({
-    /** No second candidate gets a promised term (rule 2). */
+    /** The highest bootstrap term that this node has promised. Each term goes to one candidate only (rule 2). */
     term: termSchema,
     candidate: nodeIdSchema.nullable(),
     accepted: proposalSchema.nullable(),
   }),
   genesis: certifiedGenesisSchema.nullable(),
-  /** All after the first, in order, up to this node's own. */
+  /** The cluster generations created by `muster recover`, from the oldest to the current one. */
   eras: z.array(generationSchema).max(GENERATIONS_MAX),
-  /** Confirmed here, but not yet on all survivors. This node has left its own era (generations/enter-generation.ts). */
+  /** A new cluster generation confirmed here, but not yet by all survivors. This node has left the old one. */
   consent: generationSchema.nullable(),
-  /** An old copy of a disk: the node never votes again (recall.ts). */
+  /** Whether this disk was found to be a stale copy. If so, the node no longer votes (recall.ts). */
   restored: z.boolean(),
   voting: z.strictObject({
     term: termSchema,
     vote: nodeIdSchema.nullable(),
-    /** Signed by this voter, unless known to be certified. */
+    /** The latest entry that this voter has signed, or null once the entry is known to be committed. */
     accepted: z
       .strictObject({
         term: termSchema,
@@ -86,21 +86,21 @@ export const durableSchema = z.strictObject({
       .nullable(),
   }),
   certified: certifiedPlanSchema.nullable(),
-  /** From a server, sealed to this node's key. */
+  /** The agent secret received from a server, encrypted to this node's key. */
   agentSecret: z
     .strictObject({ era: digestSchema, generation: countSchema, sealed: bytesSchema(512) })
     .nullable(),
-  /** The node never goes down for this act, even with permits. */
+  /** The disruption lock that this node declined. The node never goes down under it, even with permits. */
   declined: z.strictObject({ era: digestSchema, attempt: countSchema }).nullable(),
   /**
-   * The last that used this disk. `unguarded`: plan index of a reboot without an act, until the history has
-   * it.
+   * The last boot that used this disk. After a reboot without the disruption lock, `unguarded` holds the plan index
+   * until the history records that reboot.
    */
   boot: z
     .strictObject({ id: z.string().min(1).max(64), unguarded: countSchema.nullable() })
     .nullable()
     .default(null),
-  /** Whether the last `run` act's command began, or never will. */
+  /** The decision about the last guarded command: it either has started (`began`) or will never start. */
   errand: z
     .strictObject({
       era: digestSchema,
@@ -116,7 +116,7 @@ export const durableSchema = z.strictObject({
 export type Durable = z.infer<typeof durableSchema>
 export type PlanEntry = NonNullable<Durable['voting']['accepted']>
 
-/** The level that a muster must know to read this state. */
+/** Returns the format level that a release must support to read this state. */
 export const levelOfState = ({ certified, voting, eras, consent, ...rest }: Durable): number =>
   Math.max(
     levelNeeded('state', rest),
@@ -142,14 +142,14 @@ export const freshDurable = (fingerprint: Digest | null): Durable => ({
   errand: null,
 })
 
-/** Another slot runs in place of the machine's system, and no rollout is the reason. */
+/** Reports that the machine booted its passive or recovery slot instead of the active one, outside a rollout. */
 export interface StandIn {
   readonly code: 'boot.passive' | 'boot.recovery'
   readonly message: string
   readonly hint: string
 }
 
-/** Why a node neither founds, votes nor joins. It still reports. */
+/** The reason why a node may not bootstrap, vote or join. A blocked node still reports its status. */
 export interface Blocked {
   readonly code:
     | 'boot.recovery'
@@ -166,11 +166,11 @@ export interface Blocked {
   readonly hint: string
 }
 
-/** A new era starts empty (generations/fresh-state.ts). */
+/** The in-memory state that is reset for each new cluster generation (generations/fresh-state.ts). */
 export interface StateOfGeneration {
-  /** Of the era that `durable.certified` belongs to; null before the genesis. */
+  /** The ID and first plan of the current cluster generation, or null if the node has no genesis yet. */
   root: GenerationRoot | null
-  /** To make patches from; newest last. */
+  /** Recent plans, oldest first, which serve as bases for patches. */
   formerPlans: readonly CertifiedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
@@ -178,11 +178,11 @@ export interface StateOfGeneration {
   readonly eras: GenerationsState
   readonly admission: AdmissionState
   readonly acts: LockState
-  /** Until the plan shows their result. */
+  /** The commands that this leader has proposed, and whose result is not in the plan yet. */
   readonly proposals: Proposals
 }
 
-/** Lasts as long as the daemon runs; `StateOfGeneration` as long as the era. */
+/** A node's complete in-memory state. The inherited fields are reset for each new cluster generation. */
 export interface NodeState extends StateOfGeneration {
   readonly id: NodeId
   readonly settings: Settings
@@ -192,30 +192,30 @@ export interface NodeState extends StateOfGeneration {
   readonly signs: HardwareIds
   knownSigns: HardwareIds | null
   readonly boot: string | null
-  /** Wall clock minus monotonic clock: for people only. */
+  /** The wall clock minus the monotonic clock, for converting times to timestamps. */
   wallOffsetMs: number
-  /** `draws` counts the secrets derived from it. */
+  /** The random seed from which secrets are derived. `draws` counts the derived secrets. */
   readonly entropy: Uint8Array
   draws: number
-  /** Xorshift32: never for anything that is worth guessing. */
+  /** The xorshift32 state for timer jitter. It is predictable, so never use it for secrets. */
   jitter: number
   claim: Claim
-  /** From the configuration. The claim also takes latency into account. */
+  /** The configured server preference. The advertised one in `claim` also takes latency into account. */
   readonly preference: Claim['serverPreference']
   addresses: readonly string[]
   endpoints: readonly string[]
-  /** To notice changed addresses cheaply. */
+  /** All addresses and endpoints joined into one string, to detect changes cheaply. */
   places: string
   durable: Durable
   genesisId: Digest | null
   blocked: Blocked | null
   shutdown: ShutdownHold
-  /** For the whole boot. */
+  /** Set if the machine booted its passive or recovery slot. It does not change until the next boot. */
   readonly standIn: StandIn | null
-  /** Connected peers, and since when. */
+  /** The connected peers, with the time when each one connected. */
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>
-  /** Last message of any kind. */
+  /** When each peer last sent a message of any kind. */
   readonly heard: Map<NodeId, Millis>
   gossip: GossipState
   founding: BootstrapState
@@ -231,9 +231,9 @@ export interface NodeState extends StateOfGeneration {
   readonly clones: CloneState
   readonly sharedProblems: SharedProblemsState
   readonly secrets: SecretsState
-  /** A leader's timers. */
+  /** Leader only: the timers of each kind of rollout. */
   readonly rollouts: Readonly<Record<RolloutKind, RolloutStepTimes>>
-  /** A leader's. */
+  /** Leader only: the pending change of etcd's heartbeat interval, and since when it has been needed. */
   heartbeatChange: { readonly heartbeatMs: number; readonly since: Millis } | null
   readonly os: OsState
   readonly serving: ServingState
@@ -245,10 +245,10 @@ export interface NodeState extends StateOfGeneration {
   mesh: MeshFacts
   distribution: DistributionFacts
   meshUpAt: Millis | null
-  /** The mesh was complete once in this run. From then on an unreachable peer is a problem, not a stage. */
+  /** Whether the initial mesh setup has finished. After that, an unreachable peer is reported as a problem. */
   meshed: boolean
   startedAt: Millis
-  /** With their inputs, so that only changes are ordered. */
+  /** The desired state last sent to the host, with its inputs, so that only changes are sent. */
   lastOrders: {
     meshBasis: readonly unknown[]
     mesh: string
@@ -257,9 +257,9 @@ export interface NodeState extends StateOfGeneration {
     os: string
     errand: string
     shown: readonly unknown[]
-    /** Revoked nodes. */
+    /** The comma-separated IDs of the revoked nodes that the host blocks. */
     shunned: string
-    /** Era and generation of the network's secret. */
+    /** The cluster generation and rotation number of the network secret last sent to the host. */
     network: string
   }
   problemsAt: Millis

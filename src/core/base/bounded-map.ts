@@ -1,4 +1,4 @@
-/** Maps that drop the oldest beyond `most` entries. */
+/** Sets a map entry, and evicts the least recently set entry if the map then exceeds `maxSize`. */
 
 export function setBounded<Key, Value>(known: Map<Key, Value>, key: Key, value: Value, most: number): void {
   known.delete(key)

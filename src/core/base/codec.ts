@@ -1,14 +1,14 @@
-/** DAG-CBOR for all that is hashed, signed, stored or sent: one encoding for each value. */
+/** Encodes everything that is hashed, signed, stored or sent as DAG-CBOR, which has one encoding per value. */
 import { decode as decodeCbor, encode as encodeCbor } from '@ipld/dag-cbor'
 import type { Crypto } from './crypto.ts'
 import { compareText, type Digest } from './ids.ts'
 
-/** @throws for undefined */
+/** @throws if the value contains `undefined` */
 export const encode = (value: unknown): Uint8Array => encodeCbor(value)
 
 export const decode = (bytes: Uint8Array): unknown => decodeCbor(bytes)
 
-/** The label keeps a signature from serving another purpose. The simulator compares these unencoded. */
+/** Data to sign or hash, with a label for domain separation. The simulator compares statements unencoded. */
 export interface Statement {
   readonly label: string
   readonly parts: readonly unknown[]
@@ -29,7 +29,7 @@ export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 export const sameItems = <T>(a: readonly T[], b: readonly T[]): boolean =>
   a.length === b.length && a.every((item, i) => item === b[i])
 
-/** To compare values: cheaper than encoding. */
+/** Serialises a value for equality checks. This is cheaper than encoding it as CBOR. */
 export const asText = (value: unknown): string => JSON.stringify(value, bytesAsText)
 
 const bytesAsText = (_key: string, value: unknown): unknown =>

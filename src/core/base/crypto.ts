@@ -1,16 +1,16 @@
-/** The core's cryptography, deterministic: host/state/identity/crypto.ts, or a symbolic one in the simulator. */
+/** The core's deterministic crypto interface, implemented by host/state/identity/crypto.ts and the simulator. */
 import type { Statement } from './codec.ts'
 import type { Digest, NodeId } from './ids.ts'
 
 export interface Crypto {
-  /** SHA-256. */
+  /** Computes a SHA-256 hash. */
   hash(said: Statement | Uint8Array): Digest
-  /** Ed25519 (RFC 8032). */
+  /** Signs with this node's Ed25519 key (RFC 8032). */
   sign(said: Statement | Uint8Array): Uint8Array
-  /** Malformed input gives false. */
+  /** Verifies a signature. Returns false for malformed input. */
   verify(signer: NodeId, said: Statement | Uint8Array, signature: Uint8Array): boolean
-  /** For the holder of X25519 key `sealKey`. Never use `entropy` (32 bytes) for two plaintexts. */
+  /** Encrypts to the X25519 public key `sealKey`. Never reuse `entropy` (32 bytes) for another plaintext. */
   seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entropy: Uint8Array): Uint8Array
-  /** Null if not sealed for this node and context. */
+  /** Decrypts the output of `seal`. Returns null if it was encrypted for another node or context. */
   open(context: string, sealed: Uint8Array): Uint8Array | null
 }

@@ -1,9 +1,9 @@
-/** Durations as people and Go programs write them: 90s, 1.5h, 1h30m, 2 days. */
+/** Parses durations in Go syntax or plain English: 90s, 1.5h, 1h30m, 2 days. */
 
 const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
   [/^ms$/i, 1],
   [/^(s|secs?|seconds?)$/i, 1_000],
-  // A capital M alone means months to some programs.
+  // This pattern is case-sensitive, because some programs read a capital M as months.
   [/^m$/, 60_000],
   [/^(mins?|minutes?)$/i, 60_000],
   [/^(h|hrs?|hours?)$/i, 3_600_000],
@@ -12,7 +12,7 @@ const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
 ]
 const PART = /(\d{1,9}(?:\.\d{1,3})?) ?([a-z]{1,7}) ?/gi
 
-/** @returns milliseconds, or null if the text is no duration. Only a written zero gives 0. */
+/** @returns milliseconds, or null if the text is not a duration. A non-zero duration is never rounded to 0. */
 export function durationMs(text: string): number | null {
   if (text === '' || text.replace(PART, '') !== '') return null
   let sum = 0

@@ -1,4 +1,4 @@
-/** An error with a code for programs, and a hint for people. */
+/** An error with a machine-readable code and a hint that tells the user how to fix it. */
 export abstract class HintedError<Code extends string = string> extends Error {
   readonly code: Code
   readonly hint: string

@@ -1,18 +1,18 @@
-/** Branded types: a value of such a type has been parsed. */
+/** Defines branded types for IDs, hashes and times. The brand shows that a value has been parsed. */
 
 declare const brand: unique symbol
 type Brand<T, B extends string> = T & { readonly [brand]: B }
 
-/** libp2p peer ID; in the simulator any short unique string. */
+/** A node's libp2p peer ID. The simulator uses short unique strings instead. */
 export type NodeId = Brand<string, 'NodeId'>
-/** Lower-case hexadecimal SHA-256. */
+/** A SHA-256 hash in lower-case hexadecimal. */
 export type Digest = Brand<string, 'Digest'>
-/** Monotonic clock; comparable only within one run of one node. */
+/** A monotonic clock reading. Readings are comparable only within one daemon process. */
 export type Millis = Brand<number, 'Millis'>
-/** Of a founding round or an election; 0: none yet. */
+/** The number of a bootstrap round (Paxos) or an election (Raft). It is 0 before the first one. */
 export type Term = Brand<number, 'Term'>
 
-/** Far beyond use, and exact. */
+/** The highest valid term. No cluster reaches it, and a JavaScript number still represents it exactly. */
 export const MAX_TERM = 2 ** 48
 
 export const nodeId = (text: string): NodeId => text as NodeId
@@ -20,10 +20,10 @@ export const digest = (text: string): Digest => text as Digest
 export const millis = (value: number): Millis => value as Millis
 export const term = (value: number): Term => value as Term
 
-/** For heartbeats, most of an idle network's traffic. */
+/** Shortens a cluster generation ID for heartbeats, which make up most of an idle cluster's traffic. */
 export const generationTag = (era: Digest): string => era.slice(0, 8)
 
-/** By code unit, never by locale. */
+/** Compares strings by code unit, so that the order does not depend on the locale. */
 export function compareText(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }

@@ -1,6 +1,6 @@
 import type * as z from 'zod'
 
-/** The type of what a schema gives, read-only at every depth. */
+/** The output type of a zod schema, made deeply read-only. */
 export type Inferred<Schema extends z.ZodType> = DeepReadonly<z.infer<Schema>>
 
 export type DeepReadonly<T> = T extends string | number | boolean | null | undefined | Uint8Array

@@ -1,4 +1,4 @@
-/** IPv4 addresses as numbers, to count within a network. */
+/** Converts IPv4 addresses to and from integers, for address arithmetic. */
 
 export const ipv4ToNumber = (address: string): number =>
   address.split('.').reduce((sum, octet) => sum * 256 + Number(octet), 0)

@@ -1,19 +1,19 @@
 /**
- * Format levels. The plan has one, as etcd has a cluster version: it says which fields, causes and commands the
- * cluster may use. A machine's record has the highest level that its muster knows (`rules`).
+ * Defines the format levels. Like etcd's cluster version, the plan's level determines which fields, causes and commands
+ * the cluster may use. Each node advertises the highest level it supports in its record (`rules`).
  *
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 and 0.4.0
  */
 
-/** The highest that this muster knows. */
+/** The highest format level that this release supports. */
 export const LEVEL = 16
-/** A genesis always has this one, so that every release recognises the cluster and founds no second one (rule 1). */
+/** The level of every genesis, so that all releases recognise a cluster and never form a second one (rule 1). */
 export const FIRST_LEVEL = 15
 
 /**
- * All that came after the first level, by its path. The rows of `settings`, `command` and `cause` are enforced as they
- * stand, and `message` keys are left out for older machines. Code that writes one of the others asks {@link has}.
+ * The level that introduced each field, by path. Rows for `settings`, `command` and `cause` are enforced automatically,
+ * and `message` keys are stripped for older peers. Check {@link has} before writing any other field.
  */
 export const SINCE = {
   'settings.failoverAfterMs': 16,
@@ -50,7 +50,7 @@ export const SINCE = {
   'backup.settings': 16,
 } as const satisfies Record<string, number>
 
-/** A plan, or the cluster in a status. */
+/** An object with a format level: a plan, or the `cluster` part of a status. */
 export interface Levelled {
   readonly level?: number | undefined
 }
@@ -62,14 +62,14 @@ export const has = (cluster: Levelled | null | undefined, path: keyof typeof SIN
 
 const ROWS = Object.entries(SINCE)
 
-/** @param root the value's own path, such as `command.remove` */
+/** Returns the lowest format level that can represent `value`. `root` is its path, such as `command.remove`. */
 export function levelNeeded(root: string, value: unknown): number {
   const isUsed = (path: string): boolean =>
     path === root || (path.startsWith(`${root}.`) && without(value, keysBelow(root, path)) !== value)
   return Math.max(FIRST_LEVEL, ...ROWS.filter(([path]) => isUsed(path)).map(([, level]) => level))
 }
 
-/** The value without the keys of later levels. All of those are optional, so it keeps its type. */
+/** Strips the keys that were introduced after `level`. All such keys are optional, so the type is unchanged. */
 export const upToLevel = <T>(level: number, root: string, value: T): T =>
   ROWS.filter(([path, since]) => since > level && path.startsWith(`${root}.`)).reduce<unknown>(
     (rest, [path]) => without(rest, keysBelow(root, path)),
@@ -78,7 +78,7 @@ export const upToLevel = <T>(level: number, root: string, value: T): T =>
 
 const keysBelow = (root: string, path: string): string[] => path.slice(root.length + 1).split('.')
 
-/** Returns the same object if it has nothing at that path. A path leads into each item of a list. */
+/** Removes the key at `path`, descending into every array item. Returns the same object if nothing matches. */
 function without(value: unknown, path: readonly string[]): unknown {
   if (Array.isArray(value)) {
     const items = value.map((item) => without(item, path))

@@ -1,7 +1,7 @@
 /**
- * Every problem that muster can report, sorted by code, with what it means. Scripts and alerts depend on the
- * codes, so none may change. Severity, message and hint differ from case to case, and are written where the
- * problem is raised. problem.ts says what the words in capitals stand for.
+ * Describes every problem that muster can report, sorted by code. Scripts and alerts depend on the codes, so they must
+ * never change. The code that raises a problem sets its severity, message and hint. See problem.ts for the upper-case
+ * placeholders.
  */
 export const PROBLEMS = {
   'CODE.NAME': 'Before the founding, the machine NAME has the problem CODE.',

@@ -1,12 +1,12 @@
-/** A problem is something that a person should know of, with what to do about it. */
+/** Defines problems: conditions that muster reports to the operator, each with a hint on how to fix it. */
 import type { PROBLEMS } from './problem-table.ts'
 import type { KubernetesKind } from './settings.ts'
 
 export type ProblemRow = keyof typeof PROBLEMS
 
 /**
- * The codes that a row stands for. `KIND` is k3s or k0s, and `NAME` and `PART` are any text. `CODE` stays as
- * it is, or every text with a dot would be a code: only {@link codeOfNeighbour} fills it in.
+ * Expands the placeholders in a problem table key: `KIND` to k3s or k0s, and `NAME` and `PART` to any string. Expanding
+ * `CODE` would allow every dotted string, so only {@link codeOfNeighbour} substitutes it.
  */
 type CodesOf<Row> = Row extends `KIND.${infer Rest}`
   ? `${KubernetesKind}.${Rest}`
@@ -17,21 +17,21 @@ type CodesOf<Row> = Row extends `KIND.${infer Rest}`
 /** If the compiler refuses a new code, add its row to problem-table.ts. */
 export type ProblemCode = CodesOf<ProblemRow>
 
-/** As a daemon or another machine reports it, whose release may have codes that this one lacks. */
+/** A problem received from a daemon or a peer. The code is any string, because the sender may be newer. */
 export interface ReportedProblem {
   readonly code: string
   readonly severity: 'info' | 'warning' | 'error'
-  /** May quote a program's output. */
+  /** What is wrong. The text may quote another program's output. */
   readonly message: string
-  /** What to do, in muster's own words. It is redacted less strictly, so it must not quote any output. */
+  /** How to fix the problem. Hints are redacted less strictly, so they must not quote program output. */
   readonly hint: string
 }
 
-/** As this program raises it. */
+/** A problem raised by this process. Its code must be listed in the problem table. */
 export interface HostProblem extends ReportedProblem {
   readonly code: ProblemCode
 }
 
-/** The code under which this machine shows what the machine `name` has reported. */
+/** Builds the code under which this machine displays a problem reported by the machine `name`. */
 export const codeOfNeighbour = (code: string, name: string): ProblemCode =>
   `${code}.${name}` as CodesOf<'CODE.NAME'>

@@ -1,4 +1,4 @@
-/** A node's record: what it says about itself, signed. */
+/** Defines node records: the signed self-descriptions that nodes exchange by gossip. */
 import * as z from 'zod'
 import { encode, type Statement, statement } from './codec.ts'
 import type { Crypto } from './crypto.ts'
@@ -13,7 +13,7 @@ export const countSchema = z.number().int().min(0).max(MAX_TERM)
 export const termSchema = countSchema.transform(term)
 export const EXPECT_MAX = 512
 export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
-/** One more than expected does no harm (genesis.ts, `slackOf`). */
+/** Bootstrap tolerates one machine more than expected (see `slackOf` in genesis.ts). */
 export const FOUNDERS_MAX = EXPECT_MAX + 1
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')
@@ -23,16 +23,16 @@ export const keySchema = z.custom<Uint8Array>(
 )
 export const signatureSchema = bytesSchema(128)
 
-/** DNS label (RFC 1123), as Kubernetes and etcd want it. */
+/** Matches a DNS label (RFC 1123), which Kubernetes and etcd require for names. */
 export const NAME_PATTERN = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
 
 export const claimSchema = z.strictObject({
   name: z.string().regex(NAME_PATTERN),
   sealKey: keySchema,
   wireguardKey: keySchema,
-  /** With vpn.mode none also the node's address. */
+  /** The node's LAN address. With `vpn.mode: none` this is also its address in the cluster. */
   lanAddress: z.union([z.ipv4(), z.ipv6(), z.null()]),
-  /** `never`: stays an agent, even if all servers are lost. */
+  /** Whether to choose this node as a server. With `never` it stays an agent even if all servers are lost. */
   serverPreference: z.enum(['prefer', 'neutral', 'avoid', 'never']),
   cpus: z.number().int().min(1).max(65_536),
   memoryMiB: z
@@ -45,28 +45,28 @@ export type Claim = z.infer<typeof claimSchema>
 
 export const levelSchema = z.number().int().min(1).max(1_000)
 
-/** Machines of all levels read and verify records, so these get no new key. */
+/** A node's gossip record. Never add a key, because all releases must be able to parse and verify records. */
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,
   seq: countSchema,
-  /** New with each run: two with one key mean a cloned machine. */
+  /** A random ID per daemon start. Two live sessions with the same node key indicate a cloned machine. */
   session: z.string().min(1).max(64),
   network: digestSchema,
   expect: expectSchema,
   genesis: digestSchema.nullable(),
-  /** From the token. Such a node founds nothing. */
+  /** The genesis ID that the node's token is pinned to. A node with a pinned token never forms a cluster. */
   pin: digestSchema.nullable(),
-  /** A datastore's data is on the disk. */
+  /** Whether the node has datastore files on its disk. */
   datastore: z.boolean(),
-  /** It would promise in a founding (gossip.ts, `mayPromise`). */
+  /** Whether the node can take part in bootstrap (see `mayPromise` in gossip.ts). */
   founding: z.boolean(),
   claim: claimSchema,
-  /** libp2p. */
+  /** The node's libp2p multiaddresses. */
   addresses: z.array(z.string().max(256)).max(32),
-  /** WireGuard, `ip:port`. */
+  /** The node's WireGuard endpoints, as `ip:port`. */
   endpoints: z.array(z.string().max(64)).max(16),
   version: z.string().max(64),
-  /** The highest format level that it knows (levels.ts). */
+  /** The highest format level that the node supports (levels.ts). */
   rules: levelSchema,
 })
 export type NodeRecord = z.infer<typeof recordSchema>
@@ -87,7 +87,7 @@ export function verifyRecord(crypto: Crypto, signed: SignedRecord): boolean {
   return isWithinBounds(record) && crypto.verify(record.id, recordStatement(record), signature)
 }
 
-/** Most records are short enough without a look at their encoding. */
+/** Checks the record size limit. A cheap upper bound avoids encoding most records. */
 function isWithinBounds(record: NodeRecord): boolean {
   let most = 1_024 + 3 * (record.session.length + record.version.length)
   for (const text of record.addresses) most += 3 * text.length + 3

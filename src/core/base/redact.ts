@@ -1,27 +1,27 @@
-/** Makes text from others safe to show: people paste tokens, and one character can reverse all after it. */
+/** Makes untrusted text safe to display by removing secrets, control characters and bidirectional overrides. */
 
 export const REDACTED = '[secret]'
 
 const TOKEN = /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
 
-/** Group 1 is kept. Bound repeats that could start at many places: anyone with a pod can write log lines. */
+/** Matches secrets; group 1 is not redacted. Bound repetitions against ReDoS: any pod can write log lines. */
 const SECRET_PATTERNS: readonly RegExp[] = [
   TOKEN,
   /()\/key\/swarm\/psk\S*[\s\S]*/g,
   /()-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----[\s\S]*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|$)/g,
-  // The same in base64, as in kubeconfigs. Certificates begin alike.
+  // Base64-encoded PEM keys, as in kubeconfigs. This also matches certificates, which have the same prefix.
   /()\bLS0tLS1CRUdJTi[\w+/=-]{20,}/g,
   // Tokens of k3s (with and without the CA hash), of kubeadm (also in k3s and k0s), of service accounts.
   /()K10[0-9a-f]{64}::\S+/g,
   /()\b[a-z0-9]{6}\.[a-z0-9]{16}\b/g,
   /()(?<![\w-])eyJ[\w-]{10,}\.[\w-]+\.[\w-]*/g,
   /(\b(?:Basic|Bearer)\s+)[\w.~+/=-]{8,}/gi,
-  // postgres://user:password@host, user:password@tcp(host).
+  // Passwords in connection strings: postgres://user:password@host and user:password@tcp(host).
   /(:\/\/[^\s/@:]{0,256}:)(?!\d+\/)[^\s"']{1,128}(?=@)/g,
   /((?<![\w.-])[\w.-]{1,64}:)[^\s"'@]{1,128}(?=@(?:tcp|unix)\()/g,
 ]
 
-/** A value after a name such as `token`. Group 1 is kept. */
+/** Matches the value after a key such as `token` or `password`. Group 1, the key, is not redacted. */
 const NAMED_SECRET =
   /((?:token|password|passwd|passphrase|secret|psk|(?:private|secret|access|preshared)[-_ ]?key|client-key-data)\\?["']?\s*[=:]\s*)(?:\\?"[^"]*"?|'[^']*'?|[^\s,;&"'}]+)/gi
 
@@ -31,12 +31,12 @@ const withoutShapes = (text: string): string =>
 export const redactSecrets = (text: string): string =>
   withoutShapes(text).replace(NAMED_SECRET, `$1${REDACTED}`)
 
-/** After a colon, a short word or the start of a command, with more to follow. */
+/** Matches a colon that is followed by prose or a command instead of a secret value. */
 const SENTENCE_GOES_ON = /^: `?[a-z]{1,12},? /
 
 /**
- * Like {@link redactSecrets}, but keeps the words of “… prints the token: write it into …”. Never use it for a
- * program's output, where a password may look like such a word.
+ * Like {@link redactSecrets}, but preserves prose such as “… prints the token: write it into …”. Never use this
+ * function for program output, where a password may look like an ordinary word.
  */
 export const redactOwnSentence = (text: string): string =>
   withoutShapes(text).replace(NAMED_SECRET, (found, name: string, at: number, whole: string) =>
@@ -44,17 +44,17 @@ export const redactOwnSentence = (text: string): string =>
   )
 
 const SPACE = /[\s\p{Zl}\p{Zp}]+/gu
-/** Control and format characters. */
+/** Matches Unicode control and format characters. */
 const UNSEEN = /[\p{Cc}\p{Cf}]/gu
 
-/** One line of printable characters. */
+/** Reduces text to a single line of printable characters. */
 export const printableText = (text: string): string =>
   text.toWellFormed().replace(SPACE, ' ').replace(UNSEEN, '')
 
-/** For muster's own sentences, which {@link redactSecrets} would garble: “with this token: …”. */
+/** Redacts only network tokens. Use it for muster's own messages, which {@link redactSecrets} would garble. */
 export const plainText = (text: string): string => printableText(text).replace(TOKEN, REDACTED)
 
-/** For commands' reasons, which everyone can read. */
+/** Sanitises user text that every member can read, such as the reason given for a command. */
 export const redactedText = (text: string): string => redactSecrets(printableText(text))
 
 interface By {
@@ -62,7 +62,7 @@ interface By {
   readonly why: string | null
 }
 
-/** An older release may have put the text into the plan unchanged. */
+/** Redacts a command's author and reason, which an older release may have stored in the plan unredacted. */
 export const redactedAuthor = <T extends By>(by: T): T => ({
   ...by,
   who: redactedText(by.who),

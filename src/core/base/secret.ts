@@ -1,4 +1,4 @@
-/** A secret value: printed, logged or serialised by accident, it shows as `[secret]`. */
+/** Wraps a secret value so that it appears as `[secret]` if it is accidentally printed, logged or serialised. */
 
 const HIDDEN = '[secret]'
 

@@ -1,7 +1,7 @@
 /**
- * The cluster's settings, and the keys below `muster:` with which people write them. The compiler asks for a row
- * for each field of `ClusterSettings`. What a command may change, what `config apply` resets, what is printed, and
- * what a machine compares with its own file all follow from here.
+ * Maps each cluster setting to its configuration keys under `muster:`. The compiler requires a row for every field of
+ * `ClusterSettings`. The rows determine what a command may change, what `config apply` resets, what is printed, and
+ * what a machine compares with its local configuration.
  */
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
 import type { ClusterSettings } from './settings.ts'
@@ -10,32 +10,32 @@ import { FAILOVER_AFTER_MS, VOLUME_BACKUPS_MS } from './timing.ts'
 import { withoutUndefined } from './without-undefined.ts'
 
 type Role = 'server' | 'agent'
-/** muster sets it by itself, so it has no key. */
+/** Settings that muster manages automatically. They have no configuration key. */
 type Own = 'etcdHeartbeatMs'
 export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s' | Own>
-/** A path in `ClusterSettings`. */
+/** The dotted path of a field in `ClusterSettings`. */
 export type SettingName =
   | PlainSetting
   | `k3s.${Exclude<keyof KubernetesSettings, Own>}`
   | `k3s.${Role}.${keyof K3sArguments}`
 
 interface SettingRow {
-  /** Messages name the first. */
+  /** The configuration keys for this setting. Messages refer to the first key. */
   readonly keys: readonly [string, ...string[]]
-  /** Nothing can change it after the founding. */
+  /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
   /**
-   * If the file of `config apply` leaves it out, it goes back to its default, unless it `stays`. Without the
-   * `program` machines would go back to the binary that they came with, so that stays unless a person allows it.
+   * Stops `config apply` from resetting an omitted setting to its default. `stays` always keeps the value. `program`
+   * keeps it unless the operator allows the reset, which would revert machines to their preinstalled binary.
    */
   readonly leftOut?: 'stays' | 'program'
-  /** The plan has only a trace of it, and `config set` cannot change it. */
+  /** The value is configured per machine. The plan only records its use, and `config set` cannot change it. */
   readonly isOfMachine?: true
-  /** It is stored as the configuration's schema reads its key, so no code has to take it from there. */
+  /** The parsed configuration value is copied into the settings automatically, without conversion. */
   readonly isAsRead?: true
-  /** As people write it, if that is not as it is stored. */
+  /** Converts the stored value to configuration syntax, if the two differ. */
   readonly written?: (cluster: ClusterSettings) => unknown
-  /** What a new cluster gets where its files are silent, and what `config unset` gives. Older clusters lack it. */
+  /** Returns the default for new clusters and for `config unset`. Older clusters leave the setting undefined. */
   readonly ofNewCluster?: (cluster: ClusterSettings) => unknown
 }
 
@@ -69,7 +69,7 @@ const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
     written: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
     ofNewCluster: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
   },
-  // Addresses were given, and the datastore was made for this distribution.
+  // These are immutable, because addresses are already assigned and the datastore is specific to the distribution.
   vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },
   vpnCidr: { keys: ['vpn.cidr'], isFixed: true, leftOut: 'stays' },
   distribution: { keys: ['distribution.kind'], isFixed: true },
@@ -107,11 +107,11 @@ export const keysWhere = (test: (row: SettingRow) => boolean): string[] => [
   ...new Set(settingsWhere(test).flatMap((name) => SETTINGS[name].keys)),
 ]
 
-/** Undefined if it is not set. */
+/** Returns a setting's value in configuration syntax, or undefined if it is not set. */
 export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unknown =>
   SETTINGS[name].written?.(cluster) ?? cluster[name]
 
-/** Gives each of these settings that is absent the value of a new cluster. */
+/** Fills in the new-cluster default for each named setting that is absent. */
 export const withDefaults = (cluster: ClusterSettings, names = PLAIN_SETTINGS): ClusterSettings => ({
   ...withoutUndefined(Object.fromEntries(names.map((name) => [name, PLAIN[name].ofNewCluster?.(cluster)]))),
   ...cluster,

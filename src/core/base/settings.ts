@@ -1,10 +1,10 @@
-/** The core's configuration. `cluster` enters the plan at founding, and from then on the plan wins. */
+/** Defines the core's settings. Bootstrap copies `cluster` into the plan, which then takes precedence. */
 
 import type * as z from 'zod'
 import type { clusterSettingsSchema } from '../plan/genesis.ts'
 import { type Digest, type NodeId, nodeId } from './ids.ts'
 
-/** With a datastore of their own. */
+/** The supported Kubernetes distributions. Each one embeds its own datastore. */
 export type KubernetesKind = 'k3s' | 'k0s'
 export type DistributionKind = KubernetesKind | 'etcd' | 'none'
 export type ServerTarget = 'auto' | 1 | 3 | 5 | 7
@@ -12,10 +12,10 @@ export type VpnMode = 'wireguard' | 'none'
 
 export type ClusterSettings = Readonly<z.infer<typeof clusterSettingsSchema>>
 
-/** Of operators and readers together. */
+/** The maximum number of operator keys and read-only keys combined. */
 export const KEYS_MAX = 16
 
-/** People write both kinds of keys in one list, those of readers with this in front. */
+/** The prefix that marks a read-only key in the configuration's `operators` list. */
 const READER = 'reader:'
 
 export interface AuthorizedKeys {
@@ -40,7 +40,7 @@ export const writtenKeys = ({ operators, readers = [] }: KeySettings): readonly 
   ...readers.map((key) => nodeId(`${READER}${key}`)),
 ]
 
-/** 15 minutes: after a reboot or a power cut, machines are back by then, or not soon. */
+/** Servers are replaced after 15 minutes by default, which is enough time for a reboot or a short power cut. */
 export const MEMBERSHIP_DEFAULTS: Pick<ClusterSettings, 'promote' | 'replaceAfterMs' | 'operators'> = {
   promote: 'founders',
   replaceAfterMs: 15 * 60_000,
@@ -48,24 +48,24 @@ export const MEMBERSHIP_DEFAULTS: Pick<ClusterSettings, 'promote' | 'replaceAfte
 }
 
 export interface Settings {
-  /** A DNS label. */
+  /** The network's name, which is a DNS label. */
   readonly network: string
-  /** Derived from the token; not secret. */
+  /** The network's ID. It is derived from the token, but is not secret. */
   readonly networkId: Digest
-  /** Machines on the first day, 1…512. */
+  /** The number of machines expected at bootstrap, from 1 to 512. */
   readonly expect: number
-  /** The only genesis that a pinned token joins. */
+  /** If the token is pinned, the genesis ID of the only cluster that this node may join. */
   readonly pin: Digest | null
-  /** How long a founding waits for one more machine. */
+  /** How long bootstrap waits for another machine to appear. */
   readonly settleMs: number
-  /** If set, only these nodes may found (rule 9). */
+  /** If set, only these nodes may form the cluster (rule 9). */
   readonly founders: readonly NodeId[] | null
-  /** `never`: such a machine stands in no founding either, because whoever founds must be able to serve. */
+  /** With `never` the machine also proposes no new cluster, because the proposer must be able to be a server. */
   readonly serverPreference: 'prefer' | 'neutral' | 'avoid' | 'never'
-  /** Take part although the state directory does not survive a reboot (labs). */
+  /** Lets the node participate even if its state directory does not survive a reboot. Intended for labs. */
   readonly allowEphemeral: boolean
   readonly cluster: ClusterSettings
-  /** Those of `cluster` that this machine's files leave to their defaults, such as `k3s.server.args`. */
+  /** The paths of the cluster settings that the local configuration does not set, such as `k3s.server.args`. */
   readonly unsaid?: readonly string[]
 }
 

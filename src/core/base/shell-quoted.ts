@@ -1,5 +1,5 @@
-/** Text as one word of a POSIX shell. */
+/** Quotes text as a single POSIX shell word. */
 export const shellQuoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 
-/** Quoted only if needed. */
+/** Quotes text for a POSIX shell only if it contains special characters. */
 export const shellWord = (text: string): string => (/^[\w./:=@%+,-]+$/.test(text) ? text : shellQuoted(text))

@@ -1,4 +1,4 @@
-/** One step of a node: its state, and the effects. */
+/** Defines the context for handling one event in the core, with helpers that update state and emit effects. */
 
 import type { Effect } from '../events.ts'
 import type { Message } from '../protocol.ts'
@@ -12,12 +12,12 @@ export interface Step {
   readonly crypto: Crypto
   readonly state: NodeState
   readonly effects: Effect[]
-  /** More events wait: on a busy machine they are the answers, so silence means nothing yet. */
+  /** More events are queued. Timeouts should not fire yet, because the awaited replies may be in the queue. */
   readonly isBehind?: boolean
   dirty: boolean
 }
 
-/** The write comes before every other effect (rule 2). */
+/** Updates the durable state. The host writes it to disk before it runs any other effect (rule 2). */
 export function persist(step: Step, changes: Partial<Durable>): void {
   step.state.durable = { ...step.state.durable, ...changes }
   step.dirty = true
@@ -33,17 +33,17 @@ export function sendAll(step: Step, to: Iterable<NodeId>, message: Message): voi
 
 type Fields = Readonly<Record<string, string | number | boolean | null>>
 
-/** `event` is a stable name, also counted. */
+/** Emits a log entry. `event` must be a stable name, because entries are also counted by it. */
 export function log(step: Step, level: 'debug' | 'info' | 'warn', event: string, fields: Fields = {}): void {
   step.effects.push({ kind: 'log', level, event, fields })
 }
 
-/** An invalid message has no other consequence. */
+/** Logs that a peer's message was rejected as invalid. The peer is not penalised. */
 export function refuse(step: Step, from: NodeId, what: string, why: string): void {
   step.effects.push({ kind: 'log', level: 'warn', event: 'message.refused', fields: { from, what, why } })
 }
 
-/** To spread timers (xorshift32). */
+/** Returns a pseudo-random integer below `bound` (xorshift32), for timer jitter. */
 export function jitter(state: NodeState, bound: number): number {
   let x = state.jitter
   x ^= x << 13
@@ -53,7 +53,7 @@ export function jitter(state: NodeState, bound: number): number {
   return state.jitter % Math.max(1, Math.floor(bound))
 }
 
-/** 32 bytes, from the run's entropy and a counter. */
+/** Derives a new 32-byte secret from the entropy supplied at startup and a counter. */
 export function drawSecret(step: Step, label: string): Uint8Array {
   const { state } = step
   state.draws += 1
@@ -63,7 +63,7 @@ export function drawSecret(step: Step, label: string): Uint8Array {
 
 export const after = (step: Step, ms: number): Millis => millis(step.now + ms)
 
-/** Milliseconds since 1970: for people, never compared. */
+/** Returns Unix time in milliseconds, for display. Never compare it with another machine's clock. */
 export const wallNow = ({ now, state }: Step): number => Math.max(0, Math.round(now + state.wallOffsetMs))
 
 export interface Deadline {

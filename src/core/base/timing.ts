@@ -1,272 +1,276 @@
-/** The protocol's intervals and limits, and why. Clocks of two nodes are never compared. */
+/** Defines the protocol's intervals and limits. The clocks of two nodes are never compared. */
 
-/** Tells living machines from remembered ones. */
+/** How often a node renews its gossip record during discovery, to show that it is still alive. */
 export const RECORD_RENEW_MS = 10_000
-/** Once formed, records only repair gossip: 20 bytes/s with ten nodes. */
+/** The record renewal interval once the cluster has formed. It only repairs gossip: 20 bytes/s with ten nodes. */
 export const RECORD_FORMED_RENEW_MS = 300_000
-/** Three missed renewals. */
+/** A gossip record counts as stale after three missed renewals. */
 export const RECORD_FRESH_MS = 30_000
-/** Reserved on disk at once, so that a renewal needs no write. */
+/** How many record sequence numbers are reserved on disk at once, so that most renewals need no write. */
 export const RECORD_SEQ_BLOCK = 1_000
-/** Non-members' records are dropped first. */
+/** The maximum number of stored gossip records. Records of non-members are evicted to make room. */
 export const RECORDS_MAX = 4_096
-/** 64 × 8 KiB stays below the frame limit. */
+/** The batch size for gossip records. 64 records of 8 KiB stay below the frame size limit. */
 export const RECORDS_PER_MESSAGE = 64
 
-/** From this size on less is sent to everybody: work would grow with the square of the number. */
+/** Clusters with at least this many members broadcast less, because traffic would grow quadratically. */
 export const LARGE_CLUSTER_FROM = 32
-/** From this size on only some nodes answer a newcomer, and one of them sends it all records. */
+/** From this cluster size on, only some nodes respond to a new node, and only one sends it all records. */
 export const SHARED_WORK_FROM = 8
-/** Each has 64 of 4,096 records. */
+/** The number of hash buckets for comparing gossip records. A full store has about 64 records per bucket. */
 export const RECORD_BUCKETS = 64
-/** A newcomer asks many nodes for some each. */
+/** The maximum number of records per gossip response. A new node fetches the rest from other peers. */
 export const RECORDS_PER_ANSWER = 2 * RECORDS_PER_MESSAGE
-/** To make patches from: half a minute of admissions. */
+/** How many earlier plans are kept as bases for patches. This covers half a minute of admissions. */
 export const PLANS_REMEMBERED = 16
-/** Each entry makes every node write a plan. */
+/** The pause between admission batches in a large cluster, because each batch makes every node write to disk. */
 export const ADMIT_PAUSE_MS = 2_000
 
 export const GOSSIP_BOOTSTRAP_MS = 1_000
-/** Work that is not urgent waits so long for another reason to wake up. */
+/** How long non-urgent timers may be delayed, so that they can share a wake-up with other work. */
 export const TIMER_SLACK_MS = 1_000
-/** Heartbeats carry the news, and gossip only repairs. */
+/** The gossip interval once the cluster has formed. Heartbeats carry updates, and gossip only repairs gaps. */
 export const GOSSIP_FORMED_MS = 10_000
-/** If all nodes are connected and none restarted lately. */
+/** The gossip interval in a small, fully connected cluster in which no node has restarted recently. */
 export const GOSSIP_IDLE_MS = 20_000
-/** A restarted node is asked in every round: its disk may run twice, and either machine may answer. */
+/** How long a restarted node is included in every gossip round, to detect a clone with the same identity. */
 export const RESTART_ASKED_MS = 60_000
 export const RESTARTS_ASKED_MAX = 8
-/** Before asking the next peer: all would send the same records. */
+/** The minimum interval between requests for gossip records, because all peers would send the same ones. */
 export const RECORDS_ASK_MS = 500
-/** Peers per round while a cluster forms, and for news. Later one. */
+/** The number of peers per gossip round during bootstrap, and for announcing a plan. Other rounds use one. */
 export const GOSSIP_FANOUT = 2
-/** Peers that news is pushed to. */
+/** The maximum number of peers that an update is pushed to. */
 export const PUSH_MAX = 64
 
-/** For each rank, so that there is usually one candidate. */
+/** The delay per rank before a node becomes a bootstrap candidate, so that candidates rarely compete. */
 export const CANDIDATE_RANK_WAIT_MS = 1_500
-/** Longer than a round trip on a bad link. */
+/** How often a bootstrap candidate resends its requests. This exceeds a round trip on a bad link. */
 export const BOOTSTRAP_RETRY_MS = 400
-/** A founding waits for the latency to a new peer: three pings from anywhere. */
+/** How long bootstrap waits for the latency measurement of a new peer. This allows three long-distance pings. */
 export const LATENCY_MEASURED_MS = 2_000
-/** Between servers, if nearer machines can serve: each write to the datastore takes a round trip. */
+/** Machines with a higher latency are avoided as servers, because each datastore write takes a round trip. */
 export const SERVER_LATENCY_MAX_MS = 100
-/** A quorum of promises waits this long for the other founders. */
+/** How long a bootstrap candidate that has a quorum of promises waits for the remaining machines. */
 export const BOOTSTRAP_GRACE_MS = 600
-/** Plus as much jitter. Each refusal doubles it. */
+/** The initial backoff of a rejected bootstrap candidate, plus as much jitter. Each rejection doubles it. */
 export const BOOTSTRAP_BACKOFF_MS = 700
 export const BOOTSTRAP_BACKOFF_MAX_MS = 10_000
-/** Until a founder listens to the same candidate again: a Byzantine one must leave others some seconds. */
+/** The longest time that a repeating bootstrap candidate is ignored, so that it cannot starve other candidates. */
 export const CANDIDACY_PAUSE_MAX_MS = 60_000
 /**
- * Data without a plan blocks a founding until its machines have booted. Anyone can claim to have such data.
+ * How long a peer's datastore files without a plan block bootstrap, to let the machines of that cluster boot. The wait
+ * is limited because anyone can claim to have such files.
  */
 export const ORPHAN_DATA_MS = 10 * 60_000
-/** After this, a candidacy without a genesis is dead. */
+/** How long a node waits for another bootstrap candidate to succeed before it may become a candidate itself. */
 export const BOOTSTRAP_PATIENCE_MS = 3_000
-/** So that no liar uses up the terms with one message. */
+/** The largest term increase per message, so that a malicious peer cannot exhaust the term numbers. */
 export const TERM_JUMP_MAX = 1_000
 
-/** At one a second half of an idle server's work. A broken connection shows a dead process sooner. */
+/** The leader's heartbeat interval. At 1 s it was half of an idle server's work. Crashes show as disconnects. */
 export const LEADER_HEARTBEAT_MS = 2_000
-/** Without a leader (Raft §9.3: well above a round trip). */
+/** The minimum election timeout when no leader is known. It is well above a round trip (Raft §9.3). */
 export const LEADERLESS_ELECTION_MIN_MS = 2_500
 export const LEADERLESS_ELECTION_JITTER_MS = 1_500
-/** After a known leader's last heartbeat: one may get lost. */
+/** The election timeout after the leader's last heartbeat. It tolerates one lost heartbeat. */
 export const ELECTION_TIMEOUT_MS = 4_500
-/** The connection to the leader broke. */
+/** The minimum election timeout after the connection to the leader has closed. */
 export const ELECTION_BROKEN_MIN_MS = 250
 export const ELECTION_BROKEN_JITTER_MS = 500
-/** Check-quorum (Raft §6.2). */
+/** A leader steps down if no majority has responded for this long (check-quorum, Raft §6.2). */
 export const LEADER_QUORUM_MS = 6_000
-/** For an answer over another connection. */
+/** How long an agent that lost its connection to the leader waits for a reply over a new connection. */
 export const LEADER_RECONNECT_MS = 4_000
-/** For the second voter to sign: some round trips and a write. */
+/** How long a single voter waits for a new second voter to sign. This allows a few round trips and a write. */
 export const SECOND_VOTER_MS = 5_000
-/** Between nodes of different eras. */
+/** The retry interval for messages that move a peer to another cluster generation. */
 export const GENERATION_RETRY_MS = 2_000
-/** A node that hears of the next era follows at once, or not at all. Then both sides report it. */
+/** How long a peer may stay in an earlier cluster generation before that is reported as a conflict. */
 export const GENERATION_BEHIND_MS = 10_000
-/** In status, after the last message: three rounds of gossip. */
+/** How long a disconnected peer of another cluster generation stays in the status: three gossip rounds. */
 export const GENERATION_SHOWN_MS = 30_000
-/** A round trip, a plan and a write of a slow server. */
+/** How long `muster recover` waits for peers. This allows a round trip, a plan transfer and a slow write. */
 export const SURVEY_MS = 3_000
-/** Per era, without ends of removals and ways back (plan.ts). A node that was off verifies all. */
+/**
+ * The limit on a cluster generation's chain of voter changes, which a returning node must verify in full. Completing a
+ * removal and returning to earlier voters are exempt (plan.ts).
+ */
 export const VOTER_CHANGES_MAX = 250
 
 export const CAUSES_MAX = 64
 
 /**
- * Two renewals may get lost. Voters keep their promise one second longer, a margin for clocks and kernel
- * timers: the address moves four to five seconds after its holder lost power.
+ * The shared address lease tolerates two lost renewals. Voters reserve the address one second longer, as a margin for
+ * clocks and kernel timers. The address therefore moves four to five seconds after the lease holder loses power.
  */
 export const ADDRESS_RENEW_MS = 1_000
 export const ADDRESS_LEASE_MS = 4_000
 export const ADDRESS_PROMISE_MS = 5_000
 
-/** A server keeps its manifests this long after a heartbeat: one may get lost, and the next be late. */
+/** How long a server keeps its manifests after a heartbeat. This tolerates one lost and one late heartbeat. */
 export const MANIFEST_LEASE_MS = 6_000
-/** A new lease counts once heartbeats have come over this time: more than a burst of old ones. */
+/** A new manifest lease needs heartbeats over this period, so that a burst of delayed ones is not enough. */
 export const MANIFEST_STEADY_MS = 3_000
-/** For a silent server's lease to end: a deposed leader's check-quorum, one more heartbeat, the lease, a margin. */
+/** The longest that an unreachable server's manifest lease can last, even if a deposed leader renews it. */
 export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
 
-/** A voter knocks at a kubelet for so long: the kernel repeats a lost SYN after a second. */
+/** The timeout for a voter's TCP probe of a kubelet. The kernel retransmits a lost SYN after one second. */
 export const PROBE_MS = 2_000
-/** The leader asks again after a probe and a slow round trip. */
+/** How often the leader requests kubelet probes. This allows one probe and a slow round trip. */
 export const PROBE_ROUND_MS = 3_000
-/** An answer counts from when it was asked for until that of the next round is due. */
+/** How long a probe result is valid, measured from the request. It lasts until the next result is due. */
 export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
-/** Machines in one round. */
+/** The maximum number of machines that are probed in one round. */
 export const PROBED_MAX = 64
-/** The least wait for a machine that the mesh reaches only through its daemon: above a restart of muster. */
+/** The minimum failover delay for a machine on a relayed mesh path, which a muster restart also interrupts. */
 export const FAILOVER_RELAYED_MS = 60_000
-/** After so much silence Kubernetes has done everything by itself. */
+/** Failover ends once a machine has been unreachable this long, because Kubernetes has moved its pods by then. */
 export const FAILOVER_END_MS = 8 * 60_000
-/** Then a machine no longer counts as one of most that are silent. By then none that went with it is a suspect. */
+/** Machines unreachable this long no longer count in the check for a mass outage. This exceeds FAILOVER_END_MS. */
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
-/** Between two looks at the apps that a rollout waits for. */
+/** The polling interval for the apps that a rollout waits for. */
 export const APPS_LOOK_MS = 2_000
-/** Above the host's timeouts for all its requests. */
+/** How long the core waits for the host to report app readiness. This exceeds the host's request timeouts. */
 export const APPS_ANSWER_MS = 30_000
-/** Then the wait is a problem. A leader that does not know which apps were ready before goes on. */
+/** A longer wait for apps is reported as a problem. A leader that does not know their earlier state continues. */
 export const APPS_PATIENCE_MS = 5 * 60_000
 
 export const REPLICATION_RETRY_MS = 400
 
-/** For mesh paths to all living nodes: one machine with a broken WireGuard must not hold up the others. */
+/** How long a node waits for mesh paths to all live peers, so that one broken peer cannot block the others. */
 export const MESH_PATIENCE_MS = 20_000
 
-/** How often a non-voter may send a heartbeat. It does if it has news. */
+/** How often a non-voter checks whether its status has changed, and sends a heartbeat if it has. */
 export const MEMBER_HEARTBEAT_MS = 2_000
-/** Without news. At two seconds heartbeats were 40 % of an idle agent's work. */
+/** An agent's heartbeat interval while nothing changes. At 2 s, heartbeats were 40% of an idle agent's work. */
 export const IDLE_MEMBER_HEARTBEAT_MS = 4_000
-/** Beyond it each member sends fewer (heartbeat-timing.ts). */
+/** In clusters with more members than this, each member sends heartbeats less often (heartbeat-timing.ts). */
 export const FULL_RATE_HEARTBEATS_MAX = 128
-/** Besides changes: a reset stream loses data, and neither side notices. */
+/** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
 export const FACTS_REPEAT_MS = 10_000
-/** One heartbeat may get lost. */
+/** A disconnected node counts as unreachable this long after its last message. One heartbeat may be lost. */
 export const SILENT_MS = 3_000
-/** For a connected node, heard only every {@link IDLE_MEMBER_HEARTBEAT_MS} or {@link LEADER_HEARTBEAT_MS}. */
+/** A connected node counts as unreachable this long after its last message. This exceeds heartbeat intervals. */
 export const CONNECTED_SILENT_MS = 6_000
 /**
- * For a connected agent. All hear when one falls silent or comes back: when many were late for a moment, that
- * news alone made them late again.
+ * The liveness timeout for a connected agent in a large cluster. Liveness changes are broadcast, so with a shorter
+ * timeout a brief delay of many agents would cause enough traffic to delay them again.
  */
 export const LARGE_CLUSTER_SILENT_MS = 10_000
-/** To reconnect before a node counts as silent. */
+/** How long a node has to reconnect before it counts as unreachable. */
 export const RECONNECT_MS = 2_000
-/** Then a joiner asks the next server. */
+/** How long a joining node waits before it asks the next server. */
 export const JOIN_RETRY_MS = 1_000
 
-/** How often a replaced server asks to be taken back. */
+/** How often a replaced server asks to rejoin the cluster. */
 export const RETURN_RETRY_MS = 10_000
 
-/** For one peer to answer: all show the same genesis at once. */
+/** The minimum interval between requests for a genesis, because many peers advertise the same one at once. */
 export const GENESIS_ASK_MS = 500
-/** For an unproven genesis, even while a whole rack boots. A liar delays a founding by no more. */
+/** How long an unverified genesis blocks bootstrap. This lets a whole rack boot, and limits false claims. */
 export const GENESIS_PROOF_MS = 10_000
-/** The reason for the refusal may be gone. */
+/** How often a node reconsiders a cluster that it refused to join, in case the reason no longer applies. */
 export const GENESIS_REFUSED_MS = 10_000
-/** About an election. Then a node reports that it has no leader. */
+/** A node reports that it has no leader after this long, which is about the duration of an election. */
 export const LEADERLESS_MS = 3_000
-/** A second election, after a split vote, is over by then. */
+/** How long an election may normally take, including a second round after a split vote. */
 export const ELECTING_MS = 10_000
-/** Machines find each other by then, also over a slow DHT. */
+/** The time within which machines normally discover each other, even over a slow DHT. */
 export const DISCOVERY_MS = 30_000
 
-/** For a starting voter to hear what it has signed: machines switched on together have met by then. */
+/** How long a starting voter waits for peers to report its past signatures. This covers a site-wide boot. */
 export const RECALL_MS = 10_000
 export const RECALL_RETRY_MS = 1_000
 
 export const PERMIT_RETRY_MS = 500
-/** Permits must come together within a round trip on a bad link. */
+/** All permits for a disruption must arrive within this time, which is one round trip on a bad link. */
 export const PERMIT_ROUND_MS = 3_000
-/** Later another server may be down. */
+/** A reboot permit expires after this time, because another server may have gone down since. */
 export const REBOOT_PERMIT_MS = 60_000
 /**
- * A healthy server without permits then declines its act, which holds up the others. Above an election, the
- * datastore's change of leader, and the boot of a switch.
+ * A healthy server that gets no permits for this long releases the disruption lock, so that others can proceed. This
+ * exceeds an election, a datastore leader change and the boot of a network switch.
  */
 export const DECLINE_MS = 60_000
-/** Of silence, until an initialiser loses its act. */
+/** The server that initialises the datastore loses the disruption lock if it is unreachable for this long. */
 export const INITIALISE_DEADLINE_MS = 60_000
-/** Of silence or failure, until a joiner goes to the end of the queue. */
+/** A server joining the datastore goes to the end of the queue if it is unreachable or failing for this long. */
 export const JOIN_DEADLINE_MS = 120_000
-/** If it is seen working: k3s takes a minute on a small machine with a slow card, more with images. */
+/** The startup deadline for k3s on a reachable machine. A slow SD card needs a minute, or more with images. */
 export const K3S_DEADLINE_MS = 10 * 60_000
-/** A node not healthy by then halts the rollout. */
+/** A rollout halts if an updated node is not healthy within this time. */
 export const UPGRADE_DEADLINE_MS = 10 * 60_000
-/** A new etcd heartbeat restarts the servers, so the latency must last. A faster one can wait longer. */
+/** How long a latency change must last before etcd's heartbeat is adjusted, which restarts the servers. */
 export const HEARTBEAT_SLOWER_AFTER_MS = 10 * 60_000
 export const HEARTBEAT_FASTER_AFTER_MS = 24 * 60 * 60_000
-/** Many errors pass while something starts. */
+/** An error must last this long to halt a rollout, because many errors during startup are transient. */
 export const UPGRADE_ERROR_MS = 60_000
-/** A machine is healthy after this long without a break. */
+/** A machine counts as healthy once it has passed its checks continuously for this long. */
 export const OS_STEADY_MS = 10_000
-/** For the reboot: drain, firmware, memory tests. Becoming healthy comes on top. */
+/** The time allowed for a reboot in a rollout (drain, firmware, memory tests), excluding the health deadline. */
 export const OS_ROLLOUT_STEP_MS = 20 * 60_000
-/** Then a server without a leader counts for no quorum: above any election, lease or permit. */
+/** A server without a leader for this long is part of no quorum. This exceeds any election, lease or permit. */
 export const ISOLATED_MS = 90_000
-/** A node checks every second or two. After a longer gap it was frozen. */
+/** A longer gap between two isolation checks means that the process was frozen. Checks run every 1 to 2 s. */
 export const ISOLATED_GAP_MS = 10_000
-/** After the datastore reported no leader: k3s ends without a quorum, and its etcd is slow to answer. */
+/** How long a leaderless datastore may go without answering: k3s exits without a quorum, and etcd is slow. */
 export const DATASTORE_SILENT_MS = 30_000
-/** Two rounds of permits. Then the command hears who is missing. */
+/** How long a guarded command waits for permits (two rounds) before it is told which voters are missing. */
 export const GUARDED_COMMAND_ASK_MS = 6_000
-/** Until an unused act that no command wants is given back: above a slow start. */
+/** A disruption lock is released if its guarded command does not use it this long. This allows a slow start. */
 export const GUARDED_COMMAND_ABANDONED_MS = 15_000
-/** A waiting command asks once a second. */
+/** A queued guarded command is dropped if it stops polling for this long. It normally polls every second. */
 export const GUARDED_COMMAND_FRESH_MS = 4_000
-/** Most reboots take less. */
+/** An unreachable lock holder is reported once it has held the lock this long. Most reboots take less time. */
 export const HOLDER_SILENT_MS = 2 * 60_000
-/** Then an agent asks the next server. */
+/** How long an agent waits for its secret before it asks the next server. */
 export const SECRET_RETRY_MS = 1_000
-/** So that status can say since when. */
+/** How often problems are evaluated, so that the status can show when each one began. */
 export const PROBLEMS_MS = 5_000
-/** A blocked node repeats its problem for newcomers. */
+/** How often a blocked node rebroadcasts its problem, so that newly connected peers receive it. */
 export const SHARED_PROBLEM_REPEAT_MS = 10_000
 export const SHARED_PROBLEM_GONE_MS = 30_000
-/** For lost servers, and removals under way. */
+/** How often the leader checks for failed servers and advances removals. */
 export const MEMBERSHIP_MS = 500
-/** After a longer gap a server restarts its counts of others' silence. A reboot or update takes less. */
+/** A server resets its counters of peer downtime after being away this long. A reboot or update takes less. */
 export const SILENCE_GAP_MAX_MS = 10 * 60_000
-/** The most that a restart loses of these counts. */
+/** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const SILENCE_KEPT_MS = 60_000
-/** Until a removal is cancelled. Servers that only reboot are back by then. */
+/** A server's removal is cancelled once it has been unsafe for this long. Rebooting servers are back by then. */
 export const REMOVAL_UNSAFE_MS = 120_000
-/** If replaced servers came back (server-replacement.ts). */
+/** The replacement delay grows by this factor each time that replaced servers return (server-replacement.ts). */
 export const REPLACE_BACKOFF_FACTOR = 4
-/** A weekend and some hours. */
+/** The upper limit of the backoff for replacing a server. It covers a weekend. */
 export const REPLACE_BACKOFF_MAX_MS = 72 * 60 * 60_000
-/** By then the first agent has heard of its promotion, and said so. */
+/** How long the leader holds back other changes after a promotion, so that a second promotion can follow. */
 export const NEXT_PROMOTION_MS = 5_000
-/** For an answer: an election and some entries. */
+/** How long a command waits for the leader's answer. This allows an election and a few plan entries. */
 export const COMMAND_WAIT_MS = 15_000
 export const COMMAND_RETRY_MS = 1_000
-/** For an answer from where a starting voter ran before: some round trips on a bad link. */
+/** How long a starting voter looks for a clone at its previous addresses: a few round trips on a bad link. */
 export const CLONE_SOUGHT_MS = 3_000
-/** The host looks for a clone every ten seconds. */
+/** A clone counts as gone if it is not seen for this long. The host checks every ten seconds. */
 export const CLONE_GONE_MS = 60_000
 export const REMOVED_TOLD_MS = 5_000
-/** By then people look for a reason, so status shows the act. */
+/** The status reports a disruption lock that is held for longer than this. */
 export const LOCK_LONG_MS = 5 * 60_000
 
-/** Records live in the DHT for hours, peers do not. */
+/** How often the leader republishes its DHT record. Records last for hours, but the peers storing them may not. */
 export const PUBLISH_MS = 10 * 60_000
 
-/** Before it asks the origin, a node hears what others have: a redial and an answer of a busy machine. */
+/** How long a node waits for peers to offer a file before it uses the origin URL: a redial and a slow reply. */
 export const CONTENT_SETTLE_MS = 10_000
-/** Then a node that has not begun loses its turn. */
+/** How long a node has to start a download before the next node in order tries. */
 export const CONTENT_TURN_MS = 4_000
-/** Without progress; above a server's slow first byte. */
+/** A download counts as stalled after this long without progress. This exceeds a slow time to first byte. */
 export const CONTENT_STALL_MS = 15_000
 
-/** `volume_backups` of new clusters. A lost machine costs this much data, and each backup pauses the app. */
+/** The default for `volume_backups`. It limits the data lost with a machine, but each backup pauses the app. */
 export const VOLUME_BACKUPS_MS = 3_600_000
 
-/** `failover_after` of new clusters. By then a connected machine has missed two heartbeats, or an agent one. */
+/** The default for `failover_after`. By then a connected server has missed two heartbeats, and an agent one. */
 export const FAILOVER_AFTER_MS = 6_000
-/** After some six minutes Kubernetes moves the pods by itself. */
+/** The upper limit of `failover_after`. After about six minutes, Kubernetes moves the pods by itself. */
 export const FAILOVER_AFTER_MAX_MS = 5 * 60_000

@@ -23,12 +23,12 @@ const TEXT_MAX = 512
 
 export interface Token {
   readonly secret: Secret<Uint8Array>
-  /** Machines on the first day, 1…512; null for another program's token. */
+  /** The number of machines expected at bootstrap (1 to 512). Null if the token comes from another program. */
   readonly expect: number | null
   readonly network: string
-  /** The only genesis that the token joins; null if it may found. */
+  /** The genesis ID of the only cluster that this token joins. Null if the token may form a new cluster. */
   readonly pin: Digest | null
-  /** In a rotated token: the ID from the network's first token. Null: derived from the secret. */
+  /** The original network ID, which a rotated token preserves. If null, the ID is derived from the secret. */
   readonly networkId: Digest | null
 }
 
@@ -69,7 +69,7 @@ export function makeToken(
   return { secret: new Secret(secret), expect, network, pin, networkId: null }
 }
 
-/** It joins the cluster of `genesis` only. */
+/** Creates the token for a rotated secret. The token is pinned to the cluster with this genesis ID. */
 export const rotatedToken = (
   { expect, network }: Pick<Token, 'expect' | 'network'>,
   secret: Uint8Array,
@@ -77,7 +77,7 @@ export const rotatedToken = (
   networkId: Digest,
 ): Token => ({ ...makeToken(secret, expect, network, genesis), networkId })
 
-/** Secret: anyone with this text can join. */
+/** Encodes a token as text. The result is secret, because anyone who has it can join the network. */
 export function encodeToken(token: Token): string {
   const name = utf8ToBytes(token.network)
   const expect = token.expect ?? 0
@@ -172,21 +172,21 @@ export function pinToken(token: Token, genesis: string): Token {
   return { ...token, pin: digest(genesis) }
 }
 
-/** From a token of EdgeVPN (Kairos). */
+/** Derives a muster token from the key material of an EdgeVPN token, as used by Kairos. */
 export function foreignToken(material: readonly string[], expect: number | null, network: string): Token {
   const secret = sha256(utf8ToBytes(JSON.stringify(['muster edgevpn token', ...material])))
   return makeToken(secret, expect, network, null)
 }
 
-/** Encrypts one backup, by its own salt. Anyone with the token can open it. */
+/** Derives the encryption key of one backup from its salt. Anyone with the token can decrypt the backup. */
 export const backupKey = ({ secret }: Token, salt: Uint8Array): Secret<Uint8Array> =>
   new Secret(hkdf(sha256, secret.reveal(), salt, utf8ToBytes('muster backup'), 32))
 
-/** Under it the machines find each other in a public DHT. It changes daily, and reveals no other day's. */
+/** Derives the daily key under which machines find each other in a public DHT. It reveals no other day's key. */
 export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Array =>
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
-/** Names at a rendezvous server: of the room for this token (`seat` null), or of a machine's place in it. */
+/** Derives an opaque name for the rendezvous server: the network's if `seat` is null, otherwise that node's. */
 export const tableName = ({ secret, network }: Token, seat: NodeId | null): string =>
   bytesToHex(
     hkdf(
@@ -199,14 +199,14 @@ export const tableName = ({ secret, network }: Token, seat: NodeId | null): stri
   )
 
 export interface TokenKeys {
-  /** For libp2p pnet, 32 bytes. */
+  /** The 32-byte pre-shared key of the libp2p private network. */
   readonly psk: Secret<Uint8Array>
-  /** DNS-SD service type, meaningless to strangers. */
+  /** The DNS-SD service type for mDNS discovery. It reveals nothing to anyone without the token. */
   readonly mdnsTag: string
   readonly networkId: Digest
 }
 
-/** From secret and name only: nodes that disagree about `expect` must meet to notice it. */
+/** Derives keys from the secret and name only, so that nodes with different `expect` can connect and report it. */
 export function deriveKeys(token: Token): TokenKeys {
   const derive = (label: string, length: number): Uint8Array =>
     hkdf(sha256, token.secret.reveal(), utf8ToBytes(token.network), utf8ToBytes(`muster ${label}`), length)

@@ -1,4 +1,4 @@
-/** An object without the keys whose value is undefined. */
+/** Returns a copy of an object without the keys whose value is undefined. */
 export const withoutUndefined = <T extends object>(
   object: T,
 ): { [K in keyof T]?: Exclude<T[K], undefined> } =>

@@ -1,9 +1,9 @@
 /**
- * How the first machines agree on the genesis, once and for ever: single-decree Paxos (Lamport, "Paxos Made
- * Simple") over an open set of known size. docs/protocol.md plays one founding.
+ * Forms the cluster. The first machines agree on one genesis by single-decree Paxos (Lamport, "Paxos Made Simple"),
+ * knowing only how many machines to expect. See docs/protocol.md for an example.
  *
- * Any two quorums share a member, even with one identity more than `expect` (`slackOf`). Acceptors check that
- * a proposal follows from its promises.
+ * Any two quorums overlap, even with one identity more than `expect` (`slackOf`). Acceptors verify that a proposal is
+ * consistent with the promises attached to it.
  */
 
 import { sortedBy } from '../base/codec.ts'
@@ -38,16 +38,16 @@ import {
 } from './proposal.ts'
 import { type BootstrapRefusal, bootstrapRefusal } from './refusal.ts'
 
-/** In memory only, so that a restart never proposes twice in one term. */
+/** This node's attempt as Paxos proposer. It is not persisted, so a restart never proposes twice in one term. */
 interface Candidacy {
   readonly term: Term
   readonly promises: Map<NodeId, BootstrapPromise>
-  /** They came with the promises. */
+  /** Previously accepted proposals that peers attached to their promises, by genesis ID. */
   readonly proposals: Map<Digest, Proposal>
   quorumAt: Millis | null
   proposal: { readonly value: Proposal; readonly id: Digest } | null
   readonly acceptances: Map<NodeId, Uint8Array>
-  /** With the term that each had promised. */
+  /** The peers that rejected this candidate, with the term that each has already promised. */
   readonly refusals: Map<NodeId, Term>
   retryAt: Millis
   retryMs: number
@@ -55,17 +55,17 @@ interface Candidacy {
 
 export interface BootstrapState {
   candidacy: Candidacy | null
-  /** Back-off after a refusal. */
+  /** The earliest time to become a candidate again after a rejection. */
   standAt: Millis
   backoffMs: number
-  /** Without a break. */
+  /** Since when a quorum of eligible machines has been continuously visible. */
   readySince: Millis | null
-  /** When another node last stood, or proposed a genesis. */
+  /** When another node last became a candidate or proposed a genesis. */
   othersAt: Millis | null
   readonly stood: Map<NodeId, CandidacyCount>
-  /** Codes of the problems that keep this machine out. */
+  /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]
-  /** This run accepted a genesis, so the disk is no older copy than that. */
+  /** Whether this process accepted a genesis. If so, the disk cannot be a stale copy from before that point. */
   hasAccepted: boolean
 }
 
@@ -95,12 +95,12 @@ export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
   return eligible.sort((a, b) => compareText(a.rank, b.rank)).map((known) => known.signed.record)
 }
 
-// --- standing ------------------------------------------------------------------------------------------
+// --- becoming a candidate ------------------------------------------------------------------------------
 
 export function tickBootstrap(step: Step): void {
   const { state, now } = step
   const { founding } = state
-  // Certified in this step: written first, and entered afterwards (node.ts).
+  // The genesis may have been certified in this step. It is persisted first, and node.ts then enters the cluster.
   if (state.durable.genesis !== null) {
     founding.candidacy = null
     return
@@ -118,7 +118,7 @@ export function tickBootstrap(step: Step): void {
   if (dueAt !== null && now >= dueAt) stand(step)
 }
 
-/** Once there is a quorum, wait for more machines for `settle` times this at most. */
+/** Once a quorum is visible, bootstrap waits at most this multiple of the settle time for more machines. */
 const SETTLE_TIMES = 6
 
 function standingDue(state: NodeState, now: Millis): Millis | null {
@@ -130,20 +130,20 @@ function standingDue(state: NodeState, now: Millis): Millis | null {
     founding.readySince = null
     return null
   }
-  // With `expect` 1 a machine is complete at once, and may just not have heard the others yet.
+  // With `expect: 1` a machine still waits, because it may not have discovered an existing cluster yet.
   const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
-  // Wait for late machines, but not for ever: anyone with the token can invent more.
+  // The wait for late machines is limited, because anyone with the token can keep creating new identities.
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
-  // After a silent candidate the ranks take turns again, or all would stand at once.
+  // After another candidate times out, the rank delays apply again, so that not all nodes compete at once.
   const patience = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
   const turnAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, patience) + rank * CANDIDATE_RANK_WAIT_MS
   return Math.max(turnAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
-/** A machine that must not serve only finishes an accepted genesis: its own might have no server at all. */
+/** An agent-only machine may only re-propose an accepted genesis, because a new one might contain no server. */
 const mayStand = ({ claim, durable }: NodeState): boolean =>
   claim.serverPreference !== 'never' || durable.founding.accepted !== null
 
@@ -179,8 +179,8 @@ function pursue(step: Step, candidacy: Candidacy): void {
   }
   if (state.durable.genesis !== null || now < candidacy.retryAt) return
   candidacy.retryAt = after(step, candidacy.retryMs)
-  // From here on a request or its answer carries a genesis. On a link of 32 kbit/s, one every 400 ms fills the queue
-  // until every answer comes too late.
+  // Back off once requests or replies carry a genesis. On a 32 kbit/s link, one genesis every 400 ms fills the queue
+  // until all replies arrive too late.
   if (state.durable.founding.accepted !== null)
     candidacy.retryMs = Math.min(2 * candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   for (const id of known) {
@@ -194,7 +194,7 @@ function pursue(step: Step, candidacy: Candidacy): void {
   }
 }
 
-/** A newly connected founder may still be measuring latencies. */
+/** Returns how long to wait for missing promises. Newly connected peers get extra time to measure latencies. */
 const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly NodeId[]): number =>
   Math.max(
     0,
@@ -215,7 +215,7 @@ function stepBack(step: Step): void {
 
 // --- promising -----------------------------------------------------------------------------------------
 
-/** On disk before anyone hears of it. */
+/** Signs a Paxos promise. The promised term is persisted before the promise is sent. */
 function makePromise(step: Step, promised: Term, candidate: NodeId): BootstrapPromise {
   const { state, crypto } = step
   const { accepted } = state.durable.founding
@@ -243,7 +243,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     sendRefusal(step, from, message.term, fault)
     return
   }
-  // A repeated request gets the same answer, and none once this node accepted a genesis in that term.
+  // A retransmitted request gets the same promise, unless this node has already accepted a genesis in that term.
   const repeated = message.term === founding.term && founding.candidate === from
   if (message.term <= founding.term && !repeated) {
     sendRefusal(step, from, message.term, 'term')
@@ -251,7 +251,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
   }
   if ((founding.accepted?.layers.at(-1)?.term ?? -1) >= message.term) return
   if (isMeasuring(state, from, step.now)) {
-    // Somebody stands, so this node need not.
+    // Another node is a candidate, so this node postpones its own candidacy.
     state.founding.othersAt ??= step.now
     return
   }
@@ -266,8 +266,8 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 }
 
 /**
- * The promise says whether this node would rather not serve, so it measures latencies first. An old link
- * delays nothing, whoever connects meanwhile.
+ * Whether to delay a promise until latencies are measured, because they affect the server preference in it. Only a new
+ * connection to the candidate causes a delay, regardless of which other peers connect.
  */
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
@@ -304,7 +304,7 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
     const inTheWay = termToExceed(founders, candidacy.refusals, state.settings.expect)
     if (inTheWay !== null) giveWay(step, candidacy, inTheWay)
   } else if (message.reason === 'term-jump') {
-    // The other node is too far behind: its term is raised in steps.
+    // The peer's term is too far behind, so raise it in steps of at most TERM_JUMP_MAX.
     const reachable = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
     send(step, from, { kind: 'prepare', term: reachable, expect: state.settings.expect })
   }
@@ -314,7 +314,7 @@ function giveWay(step: Step, candidacy: Candidacy, inTheWay: Term): void {
   const { state, now } = step
   const { founding } = state.durable
   if (inTheWay > candidacy.term) {
-    // Another node stands in that term, and gets its time.
+    // Another node is a candidate in the higher term. Give that node time to finish.
     state.founding.candidacy = null
     state.founding.othersAt = now
   } else {
@@ -406,7 +406,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
   const held = founding.accepted
   const again = held !== null && held.layers.at(-1)?.term === message.term
   if (again) {
-    // One value per term (rule 2), and the same answer to a repeated request.
+    // Accept only one genesis per term (rule 2). A retransmitted proposal gets the same answer.
     if (genesisIdOf(step.crypto, held.genesis) !== id) {
       refuse(step, from, 'propose', 'a second genesis in one term')
       return

@@ -1,8 +1,6 @@
 /**
- * Which candidates a founder answers, and which refusals end a candidacy.
- *
- * A Byzantine node that always stands or refuses could prevent every genesis. So candidates are answered less
- * and less often, and refusals count only if there is no quorum without them.
+ * Protects bootstrap from a Byzantine node that keeps proposing or rejecting. Repeated candidacies are rate-limited
+ * with exponential backoff, and rejections count only if no quorum is possible without the rejecting nodes.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -17,7 +15,7 @@ export interface CandidacyCount {
 
 const STOOD_MAX = 1_024
 
-/** False if it comes too soon: an honest candidate that was refused waits as long by itself. */
+/** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
 export function noteCandidacy(stood: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
   const last = stood.get(candidate)
   const times = last?.times ?? 0
@@ -28,7 +26,8 @@ export function noteCandidacy(stood: Map<NodeId, CandidacyCount>, candidate: Nod
 }
 
 /**
- * Null if those who do not refuse are a quorum. Most can do without a liar's absurd term: the lowest count.
+ * Returns the lowest term that a candidate must exceed to reach a quorum, which usually ignores a malicious peer's
+ * inflated term. Returns null if the nodes that have not rejected the candidate already form a quorum.
  */
 export function termToExceed(
   founders: readonly NodeId[],

@@ -1,8 +1,6 @@
 /**
- * How a node without a genesis finds and joins a cluster.
- *
- * Anyone with the token can claim a genesis. So one counts only once its certificate is verified here, or for
- * the short time in which an honest machine proves it.
+ * Lets a node without a genesis find and join a cluster. Anyone with the token can advertise a genesis, so it counts
+ * only after its certificate is verified, or during a short grace period for fetching the certificate.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -17,14 +15,14 @@ import type { NodeState } from '../state.ts'
 
 export interface JoiningState {
   askAt: Millis
-  /** To log it once. */
+  /** The last refusal to join a cluster, kept so that it is logged only once. */
   refused: string
-  /** Of other clusters. This node hands them on with its own. */
+  /** The verified geneses of other clusters. This node forwards them together with its own. */
   readonly proven: Map<Digest, CertifiedGenesis>
-  /** Unproven geneses, and until when each counts. */
+  /** The IDs of advertised but unverified geneses, with the end of each one's grace period. */
   readonly claimed: Map<Digest, Millis>
   trusted: number
-  /** First sight of a machine with a datastore's data but no genesis. */
+  /** When this node first saw a machine that has datastore files but no genesis. */
   dataShownAt: Millis | null
 }
 
@@ -37,10 +35,10 @@ export const startJoining = (now: Millis): JoiningState => ({
   dataShownAt: null,
 })
 
-/** Two clusters with one token are one too many already. */
+/** How many other clusters are remembered. The limit is low, because one token should have only one cluster. */
 const PROVEN_MAX = 4
 const CLAIMED_MAX = 64
-/** Only this many count without proof: more could delay a founding for ever. */
+/** Only this many unverified geneses get a grace period, so that false claims cannot block bootstrap forever. */
 const TRUSTED_MAX = 3
 
 export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {
@@ -69,7 +67,7 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node without a genesis asks again even for a proven one: the reason not to join may be gone.
+  // A node without a cluster refetches even a verified genesis, because its reason not to join may have gone away.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -103,7 +101,7 @@ export function handleGenesisShare(
   const named = genesisIdOf(crypto, certified.genesis)
   if (named === state.genesisId) return
   const mayJoin = state.genesisId === null && state.blocked === null
-  // Hundreds of signatures are expensive: a node that will not join verifies only what it was shown.
+  // Verifying hundreds of signatures is expensive, so a node that will not join ignores unadvertised geneses.
   if (!mayJoin && !joining.claimed.has(named)) return
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {

@@ -1,4 +1,4 @@
-/** Proposals of a genesis. All compute the same, so no candidate can ignore an accepted genesis (rule 1). */
+/** Builds and verifies genesis proposals, so that no candidate can ignore an already accepted genesis (rule 1). */
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
@@ -45,7 +45,7 @@ export function validPromise(
   )
 }
 
-/** A promise that names an accepted genesis must bring the proposal that justifies it. */
+/** Checks that a promise which reports an accepted genesis comes with a valid proposal for that genesis. */
 export function provesAccepted(
   step: Step,
   accepted: { readonly term: Term; readonly genesis: Digest },
@@ -92,7 +92,7 @@ function genesisContent(step: Step, promises: readonly BootstrapPromise[], clust
   return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, founders)
 }
 
-/** Null if the proposal follows from its promises. */
+/** Returns why a genesis proposal is invalid, or null if it is consistent with its Paxos promises. */
 export function proposalError(step: Step, proposal: Proposal): string | null {
   const { crypto } = step
   const { genesis, layers } = proposal

@@ -1,4 +1,4 @@
-/** What keeps this node out of a founding: other nodes' records, its own disk, or the host's problems. */
+/** Decides whether peer records, local data or host problems prevent this node from forming a cluster. */
 
 import type { Millis } from '../base/ids.ts'
 import { isFresh } from '../gossip/gossip.ts'
@@ -9,8 +9,8 @@ import { isDataSeen, isSeen } from './joining.ts'
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
- * Address ranges are hard to change later, and a server with a taken port or another Kubernetes would hold up
- * all others. Anything else is only reported: a missing program may still come.
+ * Whether a problem prevents bootstrap. Address ranges are hard to change later, and a port conflict or an existing
+ * Kubernetes on one server would block all others. Other problems, such as a missing binary, can be fixed later.
  */
 export const blocksBootstrap = (code: string): boolean =>
   code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'

@@ -1,6 +1,6 @@
 /**
- * A machine too far from the others for a datastore says `avoid` in its record, so that every release picks
- * it last as a server. A person's setting wins.
+ * Sets the server preference to `avoid` if this machine's latency to the others is too high for a datastore. Every
+ * release then picks the machine last as a server. A configured preference takes precedence.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -14,7 +14,7 @@ import { serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { eligibleFounders } from './bootstrap.ts'
 
-/** Before this node stands, as the genesis follows from what its promise says. */
+/** Updates the server preference. This must run before bootstrap, which chooses the servers from preferences. */
 export function tickServerLatency(step: Step): void {
   const { state, now } = step
   const serverPreference = preferenceNow(state, now)
@@ -38,11 +38,11 @@ const isAwayFrom = (state: NodeState, servers: readonly NodeId[]): boolean =>
   !servers.includes(state.id) && isMajorityOf(servers.filter((id) => isFar(state, id)).length, servers.length)
 
 /**
- * A machine with too few others near it steps back. If another site may have enough, too, the first machine
- * by rank decides for its own.
+ * Whether this machine should avoid the server role at bootstrap, because too few machines are near it. If two sites
+ * may both have enough machines, the site of the first machine by rank gets the servers.
  *
- * Only connected machines count as near. Example: a far machine has found one of three. The other two may be
- * next to that one, and it would serve far from all of them.
+ * Only connected machines count as near. Otherwise a remote machine that has connected to one of three peers would
+ * assume that the other two are near, and could become a server far from all three.
  */
 function isAwayFromFounders(state: NodeState, now: Millis): boolean {
   const founders = eligibleFounders(state, now)

@@ -1,4 +1,4 @@
-/** Leaders publish their election in the DHT, and nodes that find it dial them. */
+/** Publishes the leader's record in the DHT, and dials the leaders that a lookup returns. */
 
 import { after, log, type Step } from '../base/step.ts'
 import { PUBLISH_MS } from '../base/timing.ts'

@@ -1,6 +1,6 @@
 /**
- * Raft's elections, with pre-vote (§9.6 of Ongaro's thesis), check-quorum and leader stickiness (§6.2).
- * terms.ts has compared each message's term before.
+ * Implements Raft elections with pre-vote (§9.6 of Ongaro's thesis), check-quorum and leader stickiness (§6.2).
+ * terms.ts checks each message's term before these handlers run.
  */
 
 import { type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -63,7 +63,7 @@ export function tickElection(step: Step): void {
   if (replication.role !== 'idle' && now >= replication.electionAt) askForVotes(step, true)
 }
 
-/** An agent hears only answers, and a busy machine asks late: its question starts the clock. */
+/** Returns when the leader times out. Agents only get replies, so their timeout needs an unanswered request. */
 function leaderLostAt(state: NodeState): Millis {
   const { leader, role, heardLeader, askedLeader } = state.replication
   if (leader === null) return NEVER
@@ -79,17 +79,17 @@ function loseLeader(step: Step): void {
   becomeLeaderless(step, replication.leaderTerm)
 }
 
-/** A certified plan proves a later leader. Drop the earlier one, or the new one is not believed. */
+/** Forgets the current leader when a certified plan proves a later term, so that the new leader is accepted. */
 export function leaveTermBehind(step: Step, proven: Term): void {
   const { replication } = step.state
   if (proven <= replication.leaderTerm) return
   loseLeader(step)
   becomeLeaderless(step, proven)
-  // Agents ask at once who leads now.
+  // Send a heartbeat immediately, which is how an agent finds the new leader.
   step.state.heartbeats.nextAt = step.now
 }
 
-/** A broken connection says more than silence: stand soon, unless the leader reconnects first. */
+/** Shortens the election timeout when the connection to the leader closes, which suggests that it crashed. */
 export function leaderDisconnected(step: Step, peer: NodeId): void {
   const { state } = step
   const { replication } = state
@@ -97,7 +97,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // An agent may have heard nothing for a while.
+  // An agent's last reply may be old, so restart its leader timeout with just enough time to reconnect.
   const patience = leaderSilentAfterMs(state)
   if (patience > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - patience)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
@@ -112,7 +112,7 @@ function askForVotes(step: Step, pre: boolean): void {
   if (certified === null || era === null) return
   const asked = term(durable.voting.term + 1)
   replication.electionAt = electionDue(step)
-  // A server that is being removed votes, but does not stand.
+  // A server that is being removed still votes, but does not become a candidate.
   if (isLeaving(certified.plan, state.id)) return
   if (pre) becomePreCandidate(step)
   else becomeCandidate(step, era, asked)
@@ -129,8 +129,8 @@ function askForVotes(step: Step, pre: boolean): void {
 }
 
 /**
- * Refusals are not counted: of 210 simulated elections they decided one, and the next leader was there after
- * 0.6 s.
+ * Advances the election once a majority has granted its votes. Rejections are not counted, because they would have
+ * decided only one of 210 simulated elections, which had a leader 0.6 s later anyway.
  */
 function countVotes(step: Step): void {
   const { state } = step
@@ -149,7 +149,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   const isGranted =
     !hearsLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
-    // One vote per term (rule 2), and the same answer again.
+    // Grant one vote per term (rule 2). The same candidate may ask again.
     (message.pre || voting.vote === null || voting.vote === from)
   if (!isGranted) {
     refuseVote(step, from, message.pre)
@@ -167,7 +167,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   send(step, from, { ...answer, signature: step.crypto.sign(voteStatement(era, message.term, from)) })
 }
 
-/** Leader stickiness: a node that comes and goes must not depose the leader. */
+/** Whether another leader is still alive. This keeps a flapping node from deposing it (leader stickiness). */
 export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
   const { leader, heardLeader } = state.replication
   if (leader === null || leader === candidate) return false
@@ -175,8 +175,8 @@ export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
 }
 
 /**
- * Tells the own term, even to a leader of an earlier one. Example: *c* stood in term 3 in vain. It can
- * neither follow nor replace the leader of term 2 until that one hears of term 3.
+ * Sends a rejection with this node's term, also to a leader of an earlier term. For example, a node that lost the
+ * election in term 3 can neither follow nor replace the leader of term 2 until that leader learns of term 3.
  */
 export function refuseVote(step: Step, to: NodeId, pre = false): void {
   const { state } = step
@@ -206,7 +206,7 @@ export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.an
 
 // --- leading and following -------------------------------------------------------------------------------
 
-/** Raft §3.10: tells all voters which of them should stand at once. */
+/** Steps down and tells the voters which successor should start an election immediately (Raft §3.10). */
 export function transferLeadership(step: Step, successor: NodeId | null): void {
   const { state } = step
   const era = generationOf(state)
@@ -229,14 +229,14 @@ export function checkQuorum(step: Step): void {
   const { state, now } = step
   const { acked, leadership } = state.replication
   if (leadership === null || step.isBehind) return
-  // A first answer may take as long as any later one.
+  // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
   const isSilent = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
   const silent = votersOf(state).filter((id) => id !== state.id && isSilent(id))
   if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(silent)) === 'lost')
     stepDown(step, 'no majority answers')
 }
 
-/** Any message of a voter counts for check-quorum. */
+/** Records that a voter has responded, for Raft's check-quorum. */
 export function voterAnswered(step: Step, from: NodeId): void {
   if (votersOf(step.state).includes(from)) step.state.replication.acked.set(from, step.now)
 }
@@ -269,7 +269,7 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
     return id === state.id || (at !== undefined && now - at < LEADER_QUORUM_MS)
   })
 
-/** Why this voter cannot be removed (rule 6); null if it can. */
+/** Returns the quorum shortfall that removing this voter would cause (rule 6), or null if removal is safe. */
 export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
   const living = livingVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => living.includes(voter))

@@ -1,4 +1,4 @@
-/** How often agents send heartbeats, and when silence counts. Large clusters spare the leader. */
+/** Computes heartbeat intervals and liveness timeouts. Both grow in large clusters to limit the leader's load. */
 import type { NodeId } from '../base/ids.ts'
 import {
   CONNECTED_SILENT_MS,
@@ -13,24 +13,24 @@ import {
 import type { NodeState } from '../state.ts'
 import { isLargeCluster, planOf, votersOf } from './voters.ts'
 
-/** 16 s with a thousand members. */
+/** Returns the member heartbeat interval for the cluster's size, for example 16 s with 1,000 members. */
 export function memberHeartbeatMs(state: NodeState): number {
   const members = planOf(state)?.members.length ?? 0
   return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, members / FULL_RATE_HEARTBEATS_MAX))
 }
 
-/** An image on trial may isolate this machine, which must show soon. */
+/** Whether a new OS image is on trial. It may break networking, so a lost leader must be detected quickly. */
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // It signed the entry that makes it a voter.
+  // An agent leaves the idle role once it has signed the entry that makes it a voter.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS
     : Math.max(memberHeartbeatMs(state), IDLE_MEMBER_HEARTBEAT_MS)
 }
 
-/** Short without a connection: a living node would have reconnected. */
+/** Returns a peer's liveness timeout. It is short for a disconnected peer, because a live one would reconnect. */
 export function silentAfterMs(state: NodeState, id: NodeId): number {
   const plan = planOf(state)
   if (plan === null || !state.links.has(id)) return SILENT_MS
@@ -41,7 +41,7 @@ export function silentAfterMs(state: NodeState, id: NodeId): number {
 export const factsStaleAfterMs = (state: NodeState): number =>
   Math.max(FACTS_REPEAT_MS, 2 * memberHeartbeatMs(state))
 
-/** Voters hear the leader's heartbeats, agents only its answers. */
+/** Returns the leader timeout. It can be longer on agents, which only get replies to their own heartbeats. */
 export function leaderSilentAfterMs(state: NodeState): number {
   const isAgent = state.replication.role === 'idle'
   return isAgent && !isOnTrial(state)

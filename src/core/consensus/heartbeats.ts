@@ -1,6 +1,6 @@
 /**
- * Heartbeats: how the leader knows who is alive, and tells everyone. Agents send one every 4 s, voters answer
- * the leader's. Both get back changes of the leader's view, which lives only in memory.
+ * Tracks liveness with heartbeats. Agents send one to the leader every 4 s, and voters reply to the leader's. The
+ * leader keeps an in-memory view of all members, and includes changes to that view in its messages.
  */
 
 import { asText, sortedBy } from '../base/codec.ts'
@@ -35,34 +35,34 @@ export interface HeartbeatState {
     readonly nodes: Map<NodeId, Seen>
     datastore: DatastoreView | null
     datastoreVersion: number
-    /** What the rollout waits for, as text after 'waits for'. */
+    /** What the rollout is waiting for, as a phrase that completes "waits for …". */
     ahead: string | null
-    /** The apps that a rollout waits for, in the same form. */
+    /** The apps that a rollout is waiting for, as a phrase that completes "waits for …". */
     apps?: string | undefined
     excused?: LeaderView['excused']
-    /** Of the shared address. */
+    /** The server that holds the shared address. */
     holder: NodeId | null
   }
-  /** This and the next four are a leader's, by node. */
+  /** Leader only: the status that each node last reported. */
   readonly facts: Map<NodeId, NodeFacts>
-  /** When it last sent a heartbeat. */
+  /** Leader only: when each node last sent a heartbeat. */
   readonly heartbeatsAt: Map<NodeId, Millis>
-  /** Until when it counts as alive, though disconnected. */
+  /** Leader only: until when each disconnected node still counts as alive. */
   readonly backBy: Map<NodeId, Millis>
-  /** Of its plan. */
+  /** Leader only: the plan index that each node last reported. */
   readonly indexes: Map<NodeId, number>
-  /** Of its view. */
+  /** Leader only: the version of the leader's view that each node has received. */
   readonly seen: Map<NodeId, number>
   nextAt: Millis
-  /** With leader and term, so that only changes are sent. */
+  /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
   sentFacts: string
   sentFactsAt: Millis
-  /** While that is true, this node may be silent. */
+  /** The content and time of the last heartbeat. An agent sends fewer heartbeats while the content is current. */
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
-  /** What the leader acts on: a change is sent at once. */
+  /** The urgent part of the status as last sent. A change triggers an immediate heartbeat. */
   sentNews: string
   askNext: number
-  /** A voter's: the leader's last heartbeat. */
+  /** Voters only: the last heartbeat received from the leader. */
   lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
 }
 
@@ -98,7 +98,7 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
   return hearsFrom(state, id, now)
 }
 
-/** Its recovery system reports in its place (in-recovery.ts). */
+/** Whether the peer recently reported that it is running its recovery system (in-recovery.ts). */
 export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
   const told = sharedProblems.others.get(id)
   return told?.inRecovery === true && now - told.at < SHARED_PROBLEM_GONE_MS
@@ -112,11 +112,11 @@ const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
   return now - heard < silentAfterMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
 }
 
-/** A new leader does not know until the node reports. */
+/** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
-/** It talks, but sends no facts: it is blocked, or removed and keeps trying. */
+/** Whether a node sends messages but no heartbeats, which means that it is blocked or was removed. */
 function isIdle(state: NodeState, id: NodeId): boolean {
   const { replication, heartbeats, heard } = state
   const { leadership } = replication
@@ -125,7 +125,7 @@ function isIdle(state: NodeState, id: NodeId): boolean {
   return (heard.get(id) ?? 0) - lastAt >= factsStaleAfterMs(state)
 }
 
-/** A waking laptop talks before it sends facts: only one that keeps talking without any is blocked. */
+/** Returns a node's stage. Heartbeats must be missing for a while to mean `blocked`: it may just have woken up. */
 function stageIn(state: NodeState, id: NodeId): NodeStage {
   const told = state.heartbeats.facts.get(id)
   if (told === undefined) return 'discovering'
@@ -137,20 +137,20 @@ function stageIn(state: NodeState, id: NodeId): NodeStage {
 export const isReporting = (state: NodeState, id: NodeId, now: Millis): boolean =>
   isAlive(state, id, now) && !isIdle(state, id)
 
-/** A heartbeat tells a starting voter whom to follow. */
+/** Sends heartbeats immediately when a voter connects, so that a starting voter learns who the leader is. */
 export function voterConnected({ state, now }: Step, id: NodeId): void {
   const { leadership } = state.replication
   if (leadership !== null && votersOf(state).includes(id)) leadership.heartbeatAt = now
 }
 
-/** Call this before the node counts as disconnected: one that lived until now may reconnect at once. */
+/** Gives a live node a grace period to reconnect. Call this before removing the node from `links`. */
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
   if (isLeader(state) && hearsFrom(state, id, now)) state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
   else state.heartbeats.backBy.delete(id)
 }
 
-/** `whole` is sent with each heartbeat, a change of `news` at once. */
+/** Provides this node's status. Heartbeats carry `whole`, and a change in `news` triggers one immediately. */
 export interface OwnFacts {
   readonly whole: (step: Step) => NodeFacts
   readonly news: (step: Step) => string
@@ -161,7 +161,7 @@ export function tickHeartbeats(step: Step, own: OwnFacts): void {
   if (certifiedOf(state) === null || state.blocked !== null) return
   const { leadership } = state.replication
   if (leadership !== null) {
-    // Waiting messages may be signs of life. A new leader's first heartbeats cannot wait for them.
+    // Process queued messages first, since they may show that nodes are alive. Only a new leader does not wait.
     const isNew = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNew)) return
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
@@ -228,7 +228,7 @@ function refreshView(step: Step, own: NodeFacts): void {
   if (changed) view.version = version
 }
 
-/** In characters. The node's own status has all. */
+/** The maximum length of a node's OS problem in the leader's view. The node's own status has the full text. */
 const PROBLEM_TOLD = 160
 
 function seenOf(told: OsReport | null): OsSeen | null {
@@ -296,7 +296,7 @@ function sendLeaderHeartbeats(step: Step): void {
   }
 }
 
-/** A leader's: the newest plan that every voter has reported in this term, or -1. */
+/** Leader only: returns the highest plan index that all voters have reached, or -1 if one has not reported. */
 export function indexOfAllVoters(state: NodeState): number {
   const own = certifiedOf(state)?.index ?? -1
   const others = votersOf(state).filter((id) => id !== state.id)
@@ -345,7 +345,7 @@ export function tellAddressHolder({ heartbeats: { view } }: NodeState, holder: N
   view.version += 1
 }
 
-/** Without a leader, asks the servers in turn who leads. */
+/** Sends an agent's periodic heartbeat. If no leader is known, asks the servers round-robin who the leader is. */
 function sendDueHeartbeat(step: Step, facts: NodeFacts): void {
   const { state } = step
   const certified = certifiedOf(state)
@@ -431,7 +431,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   if (certified !== null && message.planIndex < certified.index) {
     sharePlan(step, from, message.planIndex)
   }
-  // Voters get heartbeats instead. An answer with a new term makes a node send its facts to the new leader.
+  // Only agents get a reply, since voters get heartbeats. A new term in the reply makes the agent resend its status.
   if (!votersOf(state).includes(from)) answerHeartbeat(step, from, isOurTerm ? message.seen : 0)
 }
 
@@ -453,7 +453,7 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   const { state } = step
   const { leader, leaderTerm, role } = state.replication
   if (message.leader !== 'me') {
-    // Hearsay is enough to ask that leader, not to believe that it is alive.
+    // Another server named the leader. Contact that leader, but do not assume that it is alive.
     const mayHelp = isOurs(state, message.era) && leader === null && role === 'idle'
     if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
     return
@@ -480,10 +480,10 @@ function askNamedLeader(step: Step, leader: NodeId): void {
 function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
   const { heartbeats } = state
   if (told === null) return
-  // After a restart here the leader may still send changes only, until this node asks for the whole view.
+  // After this node restarts, ignore incremental updates until the leader has sent its complete view.
   const isSameTerm = heartbeats.view.term === fromTerm
   if (!told.whole && !isSameTerm) return
-  // Dropped if late: the leader would not send again what it takes away.
+  // Ignore an out-of-order view, because the leader would not resend the newer data that it overwrites.
   if (isSameTerm && told.version < heartbeats.view.version) return
   const nodes = told.whole ? new Map<NodeId, Seen>() : heartbeats.view.nodes
   for (const node of told.nodes) nodes.set(node.id, { ...node, version: told.version })
@@ -500,7 +500,7 @@ function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): vo
   }
 }
 
-/** Undefined if stale. */
+/** Returns the status that a node last reported to this leader, or undefined if it is missing or stale. */
 export const factsOf = (state: NodeState, id: NodeId): NodeFacts | undefined =>
   isIdle(state, id) ? undefined : state.heartbeats.facts.get(id)
 

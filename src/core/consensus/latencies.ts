@@ -1,4 +1,4 @@
-/** Round trips in milliseconds. Near nodes are not listed, so on a LAN all of this is empty. */
+/** Reads round-trip times between nodes, in milliseconds. Nearby nodes are omitted, so a LAN has no entries. */
 import type { NodeId } from '../base/ids.ts'
 import { LATENCY_MEASURED_MS } from '../base/timing.ts'
 import type { NodeFacts } from '../protocol.ts'
@@ -11,7 +11,7 @@ export interface LatencyBetween {
   readonly ms: number
 }
 
-/** How long a founding waits for measurements. */
+/** Returns the time until which bootstrap waits for pending latency measurements. */
 export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
   Math.max(
     0,
@@ -29,7 +29,7 @@ export function farServers(state: NodeState): NonNullable<NodeFacts['far']> {
   })
 }
 
-/** The longest that this node or either side measured. */
+/** Returns the latency from one node to each of the others, using the highest value that either side measured. */
 export function latenciesFrom(state: NodeState, from: NodeId, to: readonly NodeId[]): LatencyBetween[] {
   return to.flatMap((id) => {
     if (id === from) return []
@@ -41,12 +41,12 @@ export function latenciesFrom(state: NodeState, from: NodeId, to: readonly NodeI
   })
 }
 
-/** Saves looking at each pair on a LAN. */
+/** Whether any node has a high latency. This lets callers skip checking every pair of nodes on a LAN. */
 export const isAnyNodeFar = (state: NodeState): boolean =>
   state.latencies.size > 0 ||
   (isLeader(state) && [...state.heartbeats.facts.values()].some(({ far }) => far !== undefined))
 
-/** Only the leader gets reports. A former leader's are old. */
+/** Returns the latency that a node reported, or 0. Only the current leader has up-to-date reports. */
 const toldOf = (state: NodeState, from: NodeId, to: NodeId): number =>
   (isLeader(state) ? factsOf(state, from)?.far?.find(({ id }) => id === to)?.ms : null) ?? 0
 

@@ -1,4 +1,4 @@
-/** An election's result, in the DHT under `/muster/leader/<era>`. Anyone may write there; votes prove it. */
+/** Defines the election result stored in the DHT at `/muster/leader/<era>`. Signed votes prevent forgery. */
 import * as z from 'zod'
 import { decode, encode, type Statement, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
@@ -28,7 +28,7 @@ const KEY_PREFIX = '/muster/leader/'
 
 export const leaderRecordKey = (era: Digest): string => `${KEY_PREFIX}${era}`
 
-/** Without the list of voters, so that a vote stays valid when they change. */
+/** The data that a vote signs. It omits the voter list, so that the vote stays valid when the voters change. */
 export const voteStatement = (era: Digest, termOfVote: number, candidate: NodeId): Statement =>
   statement('vote', era, termOfVote, candidate)
 
@@ -65,7 +65,7 @@ export function newestLeaderRecord(values: readonly Uint8Array[]): number {
   return best
 }
 
-/** What a DHT node checks before it stores a value. Null if it is valid. */
+/** Validates a leader record before the DHT stores it. Returns the error, or null if the record is acceptable. */
 export function leaderRecordError(
   crypto: Crypto,
   known: GenerationRoot | null,

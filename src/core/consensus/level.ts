@@ -1,6 +1,6 @@
 /**
  * Chooses the format level of a new cluster (rule 16): the highest level that all founders support. The genesis always
- * has the first level, so the first entry sets the level. After that entry, only a person can raise it.
+ * has the first level, so the first entry sets the level. After that entry, only an operator can raise it.
  */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'

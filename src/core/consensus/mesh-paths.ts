@@ -1,3 +1,4 @@
+/** Looks up how this node reaches each peer through the WireGuard mesh. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { MeshFacts, PathKind, RelayFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -16,7 +17,7 @@ export const isUnreachable = (state: NodeState, id: NodeId, now: Millis): boolea
 
 export const pathTo = (facts: MeshFacts, id: NodeId): PathKind => pathsOf(facts).get(id)?.path ?? 'none'
 
-/** Null if not measured. */
+/** Returns the round-trip time to a mesh peer in milliseconds, or null if it has not been measured. */
 export const rttTo = (facts: MeshFacts, id: NodeId): number | null => pathsOf(facts).get(id)?.rttMs ?? null
 
 export const relayTo = (facts: MeshFacts, id: NodeId): RelayFacts | null =>
@@ -26,7 +27,7 @@ type Path = MeshFacts['peers'][number]
 
 const paths = new WeakMap<MeshFacts, ReadonlyMap<NodeId, Path>>()
 
-/** Cached, as reports never change in place. */
+/** Indexes a mesh report by peer. The result is cached, because reports are immutable. */
 function pathsOf(facts: MeshFacts): ReadonlyMap<NodeId, Path> {
   const known = paths.get(facts)
   if (known !== undefined) return known

@@ -1,4 +1,4 @@
-/** How certified plans spread. A node acts on no others, and never goes back to a lower index (rule 3). */
+/** Distributes certified (committed) plans. A node acts only on these, and its index never decreases (rule 3). */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, persist, refuse, type Step, send } from '../base/step.ts'
@@ -23,7 +23,7 @@ export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'pla
   sharePlan(step, from, message.index)
 }
 
-/** @returns whether the other node has a newer plan */
+/** Requests the peer's plan if it is newer than the local plan. Returns whether a request was sent. */
 export function pullNewer(step: Step, from: NodeId, index: number): boolean {
   const certified = certifiedOf(step.state)
   if (certified === null || index <= certified.index) return false
@@ -31,7 +31,7 @@ export function pullNewer(step: Step, from: NodeId, index: number): boolean {
   return true
 }
 
-/** Agents of large clusters get a patch. `known` 0: the whole, as the node may have another at its index. */
+/** Sends the plan to a peer. In large clusters, agents get a patch against index `known`, unless that is 0. */
 export function sharePlan(step: Step, to: NodeId, known: number): void {
   const { state, crypto } = step
   const certified = certifiedOf(state)
@@ -62,7 +62,7 @@ export function handlePlanShare(step: Step, from: NodeId, message: MessageOf<'pl
   believe(step, from, message.certified)
 }
 
-/** Whoever sent it: the plan proves itself. */
+/** Verifies and adopts a received plan. The sender need not be trusted, because the plan carries signatures. */
 function believe(step: Step, from: NodeId, certified: CertifiedPlan): void {
   const { state, crypto } = step
   const { root } = state
@@ -77,7 +77,7 @@ function believe(step: Step, from: NodeId, certified: CertifiedPlan): void {
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // It acts on no plan, but still tells others what they signed.
+    // A node with a stale disk adopts no plan, but keeps the signatures so that it can report them to their signers.
     keepSignatures(step, certified)
     return
   }
@@ -86,8 +86,8 @@ function believe(step: Step, from: NodeId, certified: CertifiedPlan): void {
     return
   }
   adoptCertified(step, certified)
-  // The leader tells its connected peers at once, others when they send a heartbeat. So pass on what others
-  // sent, and where heartbeats are rare also what the leader did.
+  // The leader pushes plans to connected peers, and to others at their next heartbeat. A plan therefore needs to be
+  // announced only if it came from another node, or if heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS)
     announce(step, GOSSIP_FANOUT)
 }
@@ -137,18 +137,17 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   )
     state.heartbeats.nextAt = step.now
   const { leadership } = replication
-  // A voter knew a newer plan. This leader proposes its signed entry again on top of it.
+  // A voter had a newer plan than this leader. Drop the pending entry, so that it is proposed again on the new base.
   if (leadership !== null) leadership.pending = null
-  // An earlier run of this new voter may have signed more than its disk has.
+  // A new voter checks whether its disk is a stale copy that lacks signatures it made earlier.
   if (!wasVoter && isVoter(state)) beginRecall(step)
   if (replication.role !== 'idle' && !isVoter(state)) becomeIdle(step, 'no longer a voter')
 }
 
 /**
- * What is left of the signed entry: nothing if the plan is newer, else the causes that the plan lacks.
- *
- * Example: the voter signed 2.5 = base + A + B, and base + A is certified as 1.5. What is left is B on top of
- * 1.5.
+ * Rebases this voter's uncommitted entry onto a newly certified plan. Returns null if the plan supersedes the entry,
+ * and 'lost' if the two conflict. For example, if the voter signed 2.5 = base + A + B, and base + A is certified as
+ * 1.5, the result is B on top of 1.5.
  */
 function carryOver(
   step: Step,

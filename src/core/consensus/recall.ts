@@ -1,10 +1,10 @@
 /**
- * How a voter finds out that its disk is an old copy. It writes before it signs, so its own signature over
- * anything later than its disk has is the proof.
+ * Detects that a voter's disk is a stale copy, such as a restored snapshot. A voter persists everything that it signs,
+ * so its own signature on anything newer than its disk proves that the disk is stale.
  *
- * A starting voter asks all members what it has signed. Until they have answered, or for {@link RECALL_MS} at
- * most, it does not vote, sign, permit or start its datastore. The limit lets a site come back after a power
- * cut; later proof still stops the voter. An old copy votes no more until a person resets the machine.
+ * A starting voter asks all members what it has signed ("recall"). Until they answer, or for at most {@link RECALL_MS},
+ * it does not vote, sign, grant permits or start its datastore. The timeout lets a site recover from a power cut. Proof
+ * of a stale disk, even if it arrives later, stops the voter until an operator resets the machine.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -17,20 +17,20 @@ import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
 import { type EntryPosition, generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
-/** A voter's signature, as other nodes keep it. */
+/** A voter's signature on a plan entry, as remembered by other nodes. */
 export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
 export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 
 export interface RecallState {
-  /** What the disk had at the start; null once this run has signed anything. */
+  /** The voting state that was on disk at startup. Null once this process has signed anything. */
   remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
-  /** The disk may lack what this voter signed. */
+  /** Whether this voter has started checking that its disk is not a stale copy. */
   began: boolean
-  /** Signs nothing before this; null once it may. */
+  /** The deadline of the stale-disk check, during which the voter signs nothing. Null if no check is running. */
   until: Millis | null
   askAt: Millis
   readonly told: Set<NodeId>
-  /** Latest signatures of other voters, for when they ask. */
+  /** The latest entry signed by each other voter, which that voter asks for when it restarts. */
   readonly entries: Map<NodeId, SignedEntry>
   readonly votes: Map<NodeId, SignedVote>
 }
@@ -70,7 +70,7 @@ export function noteSigned({ recall }: NodeState): void {
   recall.remembered = null
 }
 
-/** @returns whether the voter may vote from this turn on */
+/** Advances the stale-disk check. Returns true if the check has just ended and the node may now vote. */
 export function tickRecall(step: Step): boolean {
   const { state, now } = step
   const { recall } = state
@@ -93,7 +93,7 @@ function notTold(state: NodeState): NodeId[] {
   return members.map(({ id }) => id).filter((id) => id !== state.id && !state.recall.told.has(id))
 }
 
-/** Even after the wait. */
+/** Asks a newly connected member what this voter has signed, even if the startup wait has already ended. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
   if (state.recall.began && state.blocked === null && notTold(state).includes(peer)) ask(step, peer)
@@ -131,7 +131,7 @@ const isForgotten = (
   { term, candidate }: { readonly term: number; readonly candidate: NodeId },
 ): boolean => term > voting.term || (term === voting.term && voting.vote !== candidate)
 
-// --- the others ----------------------------------------------------------------------------------------
+// --- answering a starting voter ------------------------------------------------------------------------
 
 export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
   const { recall } = step.state
@@ -145,7 +145,7 @@ export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recal
   })
 }
 
-/** Of a proven plan, for voters that may have forgotten them. */
+/** Remembers the signatures on a verified plan, so that their signers can later detect a stale disk. */
 export function keepSignatures(
   step: Step,
   { plan, base, term, index, signatures, chain }: CertifiedPlan,
@@ -168,7 +168,7 @@ export function keepVote({ recall }: NodeState, node: NodeId, vote: SignedVote):
   if (vote.term >= (recall.votes.get(node)?.term ?? -1)) recall.votes.set(node, vote)
 }
 
-// --- what comes by itself ------------------------------------------------------------------------------
+// --- evidence in plans and leader records --------------------------------------------------------------
 
 export function checkForgottenEntry(step: Step, certified: CertifiedPlan): void {
   const { state, crypto } = step

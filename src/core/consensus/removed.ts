@@ -1,6 +1,6 @@
 /**
- * A removed node stops what it runs, and waits for a person. Only a server that was replaced while away comes
- * back by itself, as an agent.
+ * Blocks a node that was removed from the cluster. The node stops its services and waits for an operator. Only a server
+ * that was replaced while unreachable rejoins automatically, as an agent.
  */
 import { redactedAuthor } from '../base/redact.ts'
 import { log, type Step } from '../base/step.ts'
@@ -9,7 +9,7 @@ import { type DepartedMember, departedOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { departureOf, planOf } from './voters.ts'
 
-/** Until a later plan has this node again. */
+/** Blocks this node if the plan lists it as removed, and unblocks it when a later plan readmits it. */
 export function blockIfRemoved(step: Step): void {
   const { state } = step
   const { admission, root } = state
@@ -22,7 +22,7 @@ export function blockIfRemoved(step: Step): void {
   }
   if (left === undefined || state.blocked?.code === 'node.revoked') return
   if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
-  // A copied or restored disk stays out, as does a server that was given up with its era.
+  // A node does not rejoin automatically if its disk was copied or restored, or if `muster recover` dropped it.
   const wasGivenUp = root !== null && departedOf(root.first.plan, state.id) !== undefined
   admission.returns = state.blocked === null && !wasGivenUp && plan !== null && mayComeBack(plan, state.id)
   state.blocked = blockedAs(state, left)
@@ -51,7 +51,7 @@ function blockedAs(state: NodeState, left: DepartedMember): Blocked {
   }
 }
 
-/** After a rotation the old token admits nobody. */
+/** Returns the instructions for rejoining. After a token rotation, the machine needs the new token first. */
 function comeBack(state: NodeState): string {
   const isRotated = (planOf(state)?.agentGeneration ?? 0) > 0
   return isRotated

@@ -1,11 +1,11 @@
 /**
- * How the servers agree on the plan: Raft, except that each entry contains the whole state, as in CASPaxos.
+ * Replicates the plan among the servers. This is Raft, except that each entry holds the whole state, as in CASPaxos.
  *
- * An entry has the causes since a certified plan, its `base`. Each voter computes the new plan itself, then
- * signs its hash and position (term, index). A majority's signatures are its certificate.
+ * An entry lists the changes (`causes`) since a certified plan (`base`). Each voter computes the new plan itself, and
+ * signs its hash and position (term, index). The signatures of a majority certify, or commit, the entry.
  *
- * An entry is signed in its own term only, a new leader first proposes again what it finds signed, and a term
- * has one pending entry at a time.
+ * Voters sign an entry only in its own term. A new leader first re-proposes any uncommitted entry that it has signed.
+ * Each term has at most one pending entry at a time.
  */
 
 import { type Statement, sameItems, sortedBy } from '../base/codec.ts'
@@ -130,9 +130,9 @@ function appendNext(step: Step): void {
     // Voter changes get their own entry, so that no entry has two.
     if (isVoterChange && causes.length > 0) break
     leadership.queue.shift()
-    // What was safe when it was queued may not be safe now.
+    // Check the quorum again, because a removal that was safe when it was queued may no longer be safe.
     const goes = changed === null ? null : leavingWith(plan, changed)
-    // A full era has room to finish a removal that has begun.
+    // A removal that has already begun may finish even after the limit on voter changes is reached.
     const isTooMuch = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
     if (changed === null || isTooMuch || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
       log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
@@ -163,17 +163,17 @@ function appendNext(step: Step): void {
   countSignatures(step)
 }
 
-/** Whom this change begins to remove, or removes as a voter. */
+/** Returns the node whose removal this change starts, or that this change removes from the voters. */
 function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
   if (next.act?.kind === 'remove' && next.act.attempt !== act?.attempt) return next.act.node
   return voters.find((id) => !next.voters.includes(id)) ?? null
 }
 
-/** If the second voter did not sign first, and never answered, no majority of two could ever form again. */
+/** When one voter becomes two, the new voter signs first. Otherwise its failure would lose the quorum forever. */
 const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolean =>
   certified.plan.voters.length === 1 && plan.voters.length === 2
 
-/** The first voter has not signed it either, so it may drop it. */
+/** Withdraws an entry that the new second voter did not sign in time. The leader has not signed it either. */
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
   const { pending } = leadership
   if (pending?.withdrawAt == null || step.now < pending.withdrawAt) return
@@ -182,7 +182,7 @@ function withdrawUnsigned(step: Step, leadership: Leadership): void {
   log(step, 'info', 'voters.withdrawn', { index: pending.entry.index })
 }
 
-/** No voter signs that (docs/protocol.md, "When the voters change"). One change may add or remove several. */
+/** Detects entries with two voter changes, which no voter signs (docs/protocol.md, "When the voters change"). */
 function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readonly Cause[]): boolean {
   let { plan } = certified
   let changes = 0
@@ -195,13 +195,13 @@ function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readon
   return changes > 1
 }
 
-/** Large clusters admit newcomers together. */
+/** Whether to delay queued admissions, so that a large cluster admits new nodes in batches. */
 function isWaiting({ state, now }: Step, { queue, admitAt }: Leadership): boolean {
   const plan = planOf(state)
   return plan !== null && isLargeCluster(plan) && now < admitAt && queue.every(({ kind }) => kind === 'admit')
 }
 
-/** On disk before it is signed, and never two at one position (rule 2). */
+/** Persists and signs an entry. A voter must never sign two entries at the same position (rule 2). */
 function acceptEntry(step: Step, entry: PlanEntry): Uint8Array {
   const { state, crypto } = step
   noteSigned(state)
@@ -266,7 +266,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // This entry makes the agent a voter: now its own term counts.
+  // This entry makes the agent a voter, so the term check for voters now applies.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)
@@ -330,7 +330,7 @@ function countSignatures(step: Step): void {
   const { term: inTerm, index } = entry
   const plan = planHashOf(step.crypto, entry.plan)
   sendAll(step, voters, { kind: 'certify', era: entry.plan.era, term: inTerm, index, plan, signatures })
-  // Also members that this entry removes.
+  // Send the new plan to the agents too, including those that this entry removes.
   const members = new Set([...(base?.plan.members ?? []), ...certified.plan.members].map(({ id }) => id))
   const others = [...members].filter((id) => !voters.includes(id))
   const linked = others.filter((id) => state.links.has(id)).slice(0, PUSH_MAX)

@@ -1,5 +1,5 @@
 /**
- * The roles of a voter:
+ * Implements the transitions between Raft roles:
  *
  *                no leader heard     would be elected     is elected
  *       follower ───────────────▶ pre-candidate ───▶ candidate ───▶ leader
@@ -7,10 +7,8 @@
  *          └────────────────────────────┴────────────────┴─────────────┘
  *                   hears a leader or a later term; no majority answers
  *
- * `idle` follows a leader without standing for election: an agent, or a voter that is blocked or still asks
- * what it has signed.
- *
- * Only functions that begin with `become` change role, leader, term and leadership.
+ * An `idle` node follows a leader but never starts an election. It is an agent, or a voter that is blocked or is still
+ * checking for a stale disk. Only the `become…` functions change the role, leader, term and leadership.
  */
 import { sortedBy } from '../base/codec.ts'
 import { type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -28,13 +26,13 @@ import { voteStatement } from './leader-record.ts'
 import { noteSigned } from './recall.ts'
 import { chainAfter } from './voters.ts'
 
-/** Messages call it `offer`. */
+/** An entry that the leader has sent in an `offer` message, but that is not committed yet. */
 export interface PendingEntry {
   readonly entry: PlanEntry
   readonly config: JointConfig
   readonly signatures: Map<NodeId, Uint8Array>
   retryAt: Millis
-  /** Null unless the second voter must sign first: then when to drop the entry without it. */
+  /** When to withdraw the entry if the new second voter has not signed it. Null for all other entries. */
   readonly withdrawAt: Millis | null
 }
 
@@ -43,13 +41,13 @@ export interface Leadership {
   readonly votes: readonly PlanSignature[]
   queue: Cause['what'][]
   pending: PendingEntry | null
-  /** Of the last dropped entry. Never reused, as the second voter may have signed it. */
+  /** The index of the last withdrawn entry. It is never reused, because the second voter may have signed it. */
   withdrawnIndex: number
-  /** They prove who may elect. */
+  /** The signed history of voter changes, which proves who was entitled to elect this leader. */
   readonly chain: readonly VoterChange[]
   heartbeatAt: Millis
   publishAt: Millis
-  /** When a large cluster admits its next newcomers. */
+  /** The earliest time at which a large cluster admits the next batch of nodes. */
   admitAt: Millis
   /** The cluster has no entry yet, and this leader has still to choose its format level (level.ts). */
   isFirst: boolean
@@ -58,16 +56,16 @@ export interface Leadership {
 interface Standing {
   readonly role: 'idle' | 'follower' | 'pre-candidate' | 'candidate' | 'leader'
   readonly leader: NodeId | null
-  /** Of the last known leader. The voter may be in a later term that nobody leads yet. */
+  /** The term of the last known leader. This voter may already be in a later term that has no leader yet. */
   readonly leaderTerm: Term
   readonly leadership: Leadership | null
 }
 
 export interface ReplicationState extends Standing {
   heardLeader: Millis
-  /** An agent's first unanswered message to the leader. */
+  /** When this agent sent its oldest unanswered heartbeat to the leader. */
   askedLeader: Millis | null
-  /** Election timeout. */
+  /** When the election timeout expires. */
   electionAt: Millis
   /** Signatures of the votes for this node; empty for pre-votes. */
   readonly votes: Map<NodeId, Uint8Array>
@@ -75,7 +73,7 @@ export interface ReplicationState extends Standing {
   leaderlessSince: Millis | null
 }
 
-/** @param since the term in which the era begins. */
+/** Creates the initial Raft state. `since` is the term in which the cluster generation begins. */
 export const startReplication = (now: Millis, since: Term = term(0)): ReplicationState => ({
   role: 'idle',
   leader: null,
@@ -126,14 +124,14 @@ export function becomeLeaderless(step: Step, leaderTerm: Term): void {
 
 export function becomePreCandidate(step: Step): void {
   const { id, replication } = step.state
-  // The leader may still be alive.
+  // Keep the known leader during the pre-vote, because it may still be alive.
   const { leader, leaderTerm } = replication
   become(step, { role: 'pre-candidate', leader, leaderTerm, leadership: null })
   replication.votes.clear()
   replication.votes.set(id, new Uint8Array())
 }
 
-/** Its own vote is on disk before it asks for others (rule 2). */
+/** Starts an election. The node persists its own vote before it requests votes from others (rule 2). */
 export function becomeCandidate(step: Step, era: Digest, asked: Term): void {
   const { state, crypto } = step
   const { replication } = state
@@ -164,7 +162,7 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()
-  // At first only nodes that voted count as alive, for removals and reboots (rule 6).
+  // Initially, the quorum checks for removals and reboots count only the nodes that voted as alive (rule 6).
   for (const id of replication.votes.keys()) replication.acked.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
@@ -180,7 +178,7 @@ export function enterTerm(step: Step, entered: Term): void {
   const { replication } = state
   persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })
   if (replication.leadership !== null) stepDown(step, 'a higher term')
-  // An agent follows whoever leads the others, even in an earlier term.
+  // An agent keeps following the current leader, even if that leader's term is lower than its own.
   if (replication.role === 'idle') return
   // A voter that has just started may already follow this term's leader.
   const { leader, leaderTerm, electionAt } = replication

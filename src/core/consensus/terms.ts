@@ -1,11 +1,11 @@
 /**
- * Compares each message's term before its handler runs (Raft §5.1):
+ * Compares each message's term with this node's term before the handler runs (Raft §5.1):
  *
  *                             earlier term           own term               later term
- *       from a leader         is told the own term   follow it              enter it, then follow
- *       vote request          no                     vote or not            enter it, then vote or not
- *       pre-vote request      no                     would vote or not      the same: nobody enters it yet
- *       answer                too late               count it               enter it
+ *       from a leader         reply with own term    follow it              enter it, then follow
+ *       vote request          reject                 vote or not            enter it, then vote or not
+ *       pre-vote request      reject                 would vote or not      the same, without entering the term
+ *       answer                ignore                 count it               enter it
  */
 import { generationTag, type NodeId, type Term, term } from '../base/ids.ts'
 import { refuse, type Step } from '../base/step.ts'
@@ -21,7 +21,7 @@ import { votersOf } from './voters.ts'
 
 type OfTerm = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
 
-/** A node's word on another one's term is hearsay. Signatures and plans prove their own. */
+/** Whether a message states the sender's own term. Second-hand terms are ignored, and plans prove their own. */
 const claimsTerm = (message: Message): message is OfTerm => {
   switch (message.kind) {
     case 'poll':
@@ -36,7 +36,7 @@ const claimsTerm = (message: Message): message is OfTerm => {
   }
 }
 
-/** @returns whether its handler should hear the message */
+/** Applies Raft's term rules to a message. Returns whether the message should be passed to its handler. */
 export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   if (!claimsTerm(message)) return true
   const { state } = step
@@ -44,11 +44,11 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   const { role, leaderTerm } = state.replication
   const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
   if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
-  // An agent may have voted in a later term, for a loser. It follows whoever leads the others.
+  // An agent compares with the last leader's term, because it may have voted for a losing candidate in a later one.
   return message.term >= leaderTerm && message.term <= leaderTerm + TERM_JUMP_MAX
 }
 
-/** For voters, and for agents that become one with this message. */
+/** Rejects an older term or advances to a newer one. Applies to voters, and to agents that are becoming voters. */
 export function catchUpTerm(step: Step, from: NodeId, message: OfTerm): boolean {
   const { state } = step
   const own = state.durable.voting.term
@@ -58,24 +58,24 @@ export function catchUpTerm(step: Step, from: NodeId, message: OfTerm): boolean 
     if (message.kind !== 'poll.answer') refuseVote(step, from, message.kind === 'poll' && message.pre)
     return false
   }
-  // Pre-votes start no term, and neither do candidates that a living leader keeps from winning.
+  // Do not advance the term for a pre-vote, or for a candidate that cannot win because the leader is alive.
   const isVain = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
   if (said === own || isVain) return true
   enterTerm(step, towards(own, said))
   return said === state.durable.voting.term
 }
 
-/** Pre-vote requests, and granted pre-votes, name the sender's next term. */
+/** Returns the sender's current term. Pre-vote requests and granted pre-votes carry the next term instead. */
 function termOf(message: OfTerm): Term {
   const isOfNext =
     message.kind === 'poll' ? message.pre : message.kind === 'poll.answer' && message.pre && message.granted
   return isOfNext ? term(message.term - 1) : message.term
 }
 
-/** So that no liar uses up the numbers. Repeated, it catches up on thousands of missed elections. */
+/** Limits a term increase, so that a malicious peer cannot exhaust the terms. Larger gaps take several steps. */
 const towards = (own: Term, said: Term): Term => term(Math.min(said, own + TERM_JUMP_MAX))
 
-/** Heartbeats carry only the era's tag. */
+/** Whether a message belongs to this cluster generation. Heartbeats carry only a prefix of the generation ID. */
 const isOfGeneration = ({ root }: NodeState, { era }: OfTerm): boolean =>
   root !== null && (era === root.id || era === generationTag(root.id))
 
@@ -90,12 +90,12 @@ function mayClaim(step: Step, from: NodeId, message: OfTerm): boolean {
       // its own plan does not make it a voter yet.
       return isVoter && state.blocked === null && !isRecalling(state)
     case 'poll.answer': {
-      // *a*, the only voter, proposes the entry that adds *b*. *b* may already refuse with a higher term.
+      // Accept replies from a voter that is still being added, because it may reject that entry with a higher term.
       const pending = state.replication.leadership?.pending
       return isVoter || (pending != null && everyVoter(pending.config).includes(from))
     }
     default:
-      // The sender may be a voter in a plan that is missing here.
+      // The sender may be a voter in a newer plan that this node has not received yet.
       if (message.kind !== 'offer') pullNewer(step, from, message.planIndex)
       if (state.blocked !== null) return false
       if (!isVoter) refuse(step, from, 'lead', 'not a voter')

@@ -1,4 +1,4 @@
-/** Who votes, and other reads of the state. */
+/** Provides read-only queries on the node state, such as the current plan and its voters. */
 import { sameItems } from '../base/codec.ts'
 import { type Digest, type NodeId, type Term, term } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
@@ -17,7 +17,7 @@ import {
 import type { NodeState } from '../state.ts'
 
 export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
-/** Null before the genesis. */
+/** Returns the ID of the current cluster generation, or null if the node has no genesis yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
 export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, era: Digest): boolean =>
   root?.id === era || durable.eras.some(({ start }) => start.base.plan.era === era)
@@ -31,7 +31,7 @@ export const isLeader = (state: NodeState): boolean => state.replication.leaders
 
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
 
-/** A removed node does, too, to stop what must not run. */
+/** Whether the core may instruct the host. Removed nodes and nodes with a stale disk may, to stop services. */
 export const mayGiveHostOrders = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
 
@@ -63,11 +63,11 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
   const { certified, voting } = state.durable
-  // A newer certified plan clears an entry that it settles.
+  // `accepted` is always the newer of the two, because a certified plan clears any entry that it supersedes.
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 
-/** No server comes or goes any more until a person begins a new era (generations/recover.ts). All else works. */
+/** Whether the limit on voter changes is reached. Servers then cannot change until `muster recover` is run. */
 export const isChainFull = ({ chain }: CertifiedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
 
 export function isGenerationFull(state: NodeState): boolean {
@@ -75,7 +75,7 @@ export function isGenerationFull(state: NodeState): boolean {
   return certified !== null && isChainFull(certified)
 }
 
-/** What proves the voters after this plan, its own change included. */
+/** Returns the signed history of voter changes up to and including this plan. */
 export function chainAfter(step: Step, certified: CertifiedPlan): CertifiedPlan['chain'] {
   const { state, crypto } = step
   const { root } = state

@@ -1,4 +1,4 @@
-/** For the leader: which server starts the datastore, and which joins next. */
+/** Lets the leader choose which server initialises the datastore, and which server joins it next. */
 
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
@@ -16,9 +16,7 @@ export function beginDatastore(step: Step, plan: Plan): string | null {
   return isNamed ? 'the datastore to begin' : null
 }
 
-/**
- * By ID: each gets its chance before the first is tried again. @returns whether there is another one to pick
- */
+/** Proposes the next server to initialise the datastore, round-robin by ID. Returns false if there is none. */
 export function nameInitialiser(step: Step, plan: Plan): boolean {
   const last = plan.datastore.initialiser
   const ready = serversReady(step, plan)
@@ -28,15 +26,15 @@ export function nameInitialiser(step: Step, plan: Plan): boolean {
   return true
 }
 
-/** A person ended the last rebuild: the best server that still has data is next. */
+/** Proposes that the best remaining server rebuilds the datastore, after an operator aborted the last attempt. */
 function nameSource(step: Step, [best]: readonly NodeId[]): boolean {
   if (best !== undefined) propose(step, { kind: 'reset', node: best })
   return best !== undefined
 }
 
 /**
- * First a server that the datastore counts as a voter already: its join was given up a moment too early, and
- * the quorum may need it. Then servers that never failed to join, then those that failed longest ago.
+ * Proposes the next server to join the datastore. A server that became an etcd voter although its join was aborted goes
+ * first, because the quorum may need it. Next are servers that never failed, then those that failed longest ago.
  */
 export function nameJoiner(step: Step, plan: Plan): string | null {
   if (plan.datastore.clusterId === null) return null

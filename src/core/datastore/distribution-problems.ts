@@ -1,3 +1,4 @@
+/** Reports problems with the datastore and Kubernetes, and describes what their startup is waiting for. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -15,7 +16,7 @@ import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 import { awaitedName, isDistributed } from './distribution.ts'
 
-/** @param quorumlessMs how long {@link missingForQuorum} has named somebody */
+/** @param quorumlessMs how long the datastore has lacked a quorum, according to {@link missingForQuorum} */
 export function distributionProblems(state: NodeState, now: Millis, quorumlessMs: number): HostProblem[] {
   const plan = planOf(state)
   if (plan === null || plan.settings.distribution === 'none') return []
@@ -27,13 +28,13 @@ export function distributionProblems(state: NodeState, now: Millis, quorumlessMs
   ]
 }
 
-/** The members that fail the datastore, if they are too many for a quorum. */
+/** Returns the datastore members that are down if the quorum is lost, and an empty list otherwise. */
 export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): NodeId[] {
   const { clusterId, members } = plan.datastore
   const isKept = plan.settings.k3s?.external !== true
   if (clusterId === null || !isKept || now - state.startedAt < LEADERLESS_MS) return []
   const word = wordOf(state, plan)
-  // It has its quorum; the plan's list may be old.
+  // A healthy datastore has a quorum, even if the plan's member list is out of date.
   if (word?.healthy === true) return []
   const down = members.filter((id) => {
     const told = word?.members.find(({ name }) => name === nameOf(plan, id))
@@ -42,7 +43,7 @@ export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): Nod
   return isMajorityOf(members.length - down.length, members.length) ? [] : down
 }
 
-/** Nothing happens by itself then, so every node names the missing members. */
+/** Reports a lost datastore quorum on every node, with the missing members, because an operator has to act. */
 function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: number): HostProblem[] {
   const { members } = plan.datastore
   const down = missingForQuorum(state, plan, now)
@@ -50,7 +51,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   // While etcd elects a leader, none of its members is healthy.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
   if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
-  // The member here does answer, if it has told that it votes.
+  // Do not list the local member as down if it has reported that it is a voter.
   const others = down.filter((id) => id !== state.id || !state.distribution.voter)
   const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'
@@ -66,15 +67,13 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
 
 type Word = Pick<DistributionFacts, 'healthy' | 'members'>
 
-/**
- * A member asks its own datastore, others the leader: a server that is joining sees the other members late.
- */
+/** Returns the datastore's health. Non-members use the leader's view, because a joining server's own view lags. */
 function wordOf({ id, distribution, heartbeats, replication }: NodeState, plan: Plan): Word | null {
   if (plan.datastore.members.includes(id) && distribution.running) return distribution
   return replication.leader === null ? null : heartbeats.view.datastore
 }
 
-/** An agent reaches the API through any server. Without one its pods keep running, and nothing new comes. */
+/** Reports an agent that cannot reach any API server. Its pods keep running, but it receives no new ones. */
 function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { clusterId, members } = plan.datastore
   if (!isKubernetes(plan.settings.distribution) || isServer(plan, state.id) || clusterId === null) return []
@@ -106,7 +105,7 @@ function rolloutWaits(plan: Plan): HostProblem[] {
 const targetText = ({ settings, rollout }: Plan): string =>
   `${settings.k3s?.version ?? `${settings.distribution}’ settings`} (revision ${rollout?.number ?? 0})`
 
-/** Silent nodes have a problem of their own. */
+/** Reports nodes that are NotReady or run the wrong version. Unreachable nodes are reported elsewhere. */
 function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
   for (const { name, ready, version } of state.distribution.nodes) {

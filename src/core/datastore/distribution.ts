@@ -1,7 +1,7 @@
 /**
- * What the plan orders this node to do with its distribution. Rule 4 (one datastore) rests on four facts: to
- * initialise needs a majority's permit for that epoch; only one epoch is ever recorded as done; only its
- * datastore gets joiners; they join one at a time.
+ * Derives the desired state of this node's k3s, k0s or etcd from the plan. Four properties ensure that there is only
+ * one datastore (rule 4). Each initialisation attempt (epoch) needs permits from a majority. Only one epoch is ever
+ * recorded as complete. Servers join only that epoch's datastore, and they join one at a time.
  */
 
 import { assertNever, type NodeId } from '../base/ids.ts'
@@ -38,7 +38,7 @@ import type { NodeFacts } from '../protocol.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
-/** Null while the node does not know what it has signed. Check `mayGiveHostOrders` first. */
+/** Returns the desired distribution state, or null during the stale-disk check. Call `mayGiveHostOrders` first. */
 export function distributionOrder(step: Step): DistributionOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -123,7 +123,7 @@ export function awaitedName(state: NodeState, plan: Plan): string | null {
   return isFirstStart && plan.act?.node !== state.id ? pendingName(plan, state.id) : null
 }
 
-/** Before its turn in a rotation a node uses the former one. */
+/** Returns the active secret, then the alternate. The old secret stays active until a rotation reaches the node. */
 function inOrder(
   secrets: { readonly current: Uint8Array | null; readonly former: Uint8Array | null } | null,
   isBefore: boolean,
@@ -134,7 +134,7 @@ function inOrder(
   return [first, second]
 }
 
-/** The newest in its own turn; until then those on its disk, whatever else the plan says. */
+/** Returns the settings revision to run: the newest once the rollout reaches this node, else the one on disk. */
 function ownRevision(state: NodeState, plan: Plan): Revision | null {
   if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
   if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)
@@ -142,10 +142,10 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
   return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)
 }
 
-/** Null for a member, or if the newest settings and any member will do. */
+/** Returns the settings and peers with which to join the datastore. Null if already joined or unrestricted. */
 function ownEntrance({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // A member that restarts with the newest settings is briefly no voter.
+  // A datastore member that restarts with the newest settings briefly does not report itself as a voter.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }
@@ -167,7 +167,7 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
   return act.kind === 'upgrade' ? 'run' : act.kind
 }
 
-/** They failed to join, and may have left a learner behind. */
+/** Returns the servers that failed to join the datastore, and may have left an etcd learner behind. */
 function leftoverNames(plan: Plan): string[] {
   const { act, datastore, members } = plan
   const isOthers = (id: NodeId, name: string): boolean =>
@@ -178,8 +178,8 @@ function leftoverNames(plan: Plan): string[] {
 }
 
 /**
- * To remove from the distribution's own lists. Only for the leader: a name may pass on to another machine,
- * and a follower may hear of that late.
+ * Returns the names to delete from etcd and Kubernetes. Only the leader may use this list, because a follower may not
+ * know yet that a name was reassigned to another machine.
  */
 function goneNames(state: NodeState, plan: Plan): string[] {
   const { act } = plan
@@ -187,7 +187,7 @@ function goneNames(state: NodeState, plan: Plan): string[] {
     act?.kind === 'remove' && act.attempt === removalUnderWay(state) ? nameOf(plan, act.node) : null
   const hasAgents = isKubernetes(plan.settings.distribution)
   const left = plan.departed.filter(({ server }) => server || hasAgents)
-  // Names that machines had in Kubernetes before they took over another's.
+  // Also delete the previous Node names of machines that were renamed to replace another machine.
   const freed = hasAgents ? plan.departed.flatMap((one) => one.freed ?? []) : []
   const names = [...left.map(({ name }) => name), ...freed]
   const unused = names.filter((name) => !plan.members.some((member) => member.name === name))
@@ -219,7 +219,7 @@ export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
   const { version, revision, prepared, ready, problems } = state.distribution
-  // The alarm says nothing about new settings, and must not halt the rollout that raises the quota.
+  // etcd's space alarm is unrelated to the new settings, and must not halt the rollout that raises the quota.
   const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
   const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)
   return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }

@@ -1,7 +1,4 @@
-/**
- * For the leader: adapts etcd's heartbeat to the latency between the servers. Once there is a datastore, the
- * latency must have lasted.
- */
+/** Adapts etcd's heartbeat interval to the latency between servers. A running etcd follows only lasting changes. */
 
 import { log, type Step } from '../base/step.ts'
 import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
@@ -35,7 +32,7 @@ export function followLatency(step: Step, plan: Plan): string | null {
 const patience = ({ datastore }: Plan, isSlower: boolean): number =>
   datastore.clusterId === null ? 0 : isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
 
-/** Null: too little is known, as the far server may be off. */
+/** Returns the etcd heartbeat interval to use. Null if it would not rise and some server has not reported. */
 function wanted(step: Step, plan: Plan, current: number): number | null {
   const { state, now } = step
   const distances = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
@@ -54,6 +51,6 @@ function isPossible(
   return plan.voters.every((id) => mayBePaced(state, id)) && change(crypto, plan, cause) !== null
 }
 
-/** Old releases of k3s take no arguments for etcd. */
+/** Whether the server's etcd heartbeat can be configured. Old k3s releases do not accept etcd arguments. */
 const mayBePaced = (state: NodeState, id: Plan['voters'][number]): boolean =>
   releasesWith('etcd-arguments', factsOf(state, id)?.distribution?.version ?? null) === null

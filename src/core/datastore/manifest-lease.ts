@@ -1,12 +1,11 @@
 /**
- * When a server's k3s or k0s may see a manifest (rule 13). Both apply whatever lies on their disk, at a start and
- * at other times, and delete the objects that it lacks. So a server has a manifest only by a lease, which the
- * leader's heartbeats renew while this server has the leader's plan.
+ * Decides when a server exposes manifests to k3s or k0s (rule 13). Both reapply the files on disk at any time, and
+ * delete objects that are missing from them. A server therefore exposes manifests only under a lease, which the
+ * leader's heartbeats renew while the server's plan is current.
  *
- * **Why no former version follows a newer one.** A server withdraws a manifest as soon as its plan has another,
- * and hands the new one over only once all other servers have that plan, or MANIFEST_HANDOVER_MS after it got
- * that plan itself. By then the lease of a server that heard nothing has ended, even if a deposed leader kept
- * renewing it for LEADER_QUORUM_MS.
+ * An old version is never applied after a newer one. A server withdraws a manifest as soon as its plan has a new
+ * version. It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_MS. By then the
+ * lease of a partitioned server has expired, even if a deposed leader kept renewing it for LEADER_QUORUM_MS.
  */
 
 import { sameItems } from '../base/codec.ts'
@@ -23,18 +22,18 @@ import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
 
 interface Lease {
-  /** Since when it was renewed without a gap. */
+  /** Since when the lease has been held without interruption. */
   readonly since: Millis
   renewedAt: Millis
-  /** When, and in which plan, this lease first saw each manifest. */
+  /** The time and plan index at which each manifest was first seen during this lease. */
   seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
-  /** The list that `seen` follows. */
+  /** The plan's manifest list from which `seen` was last computed. */
   planned: readonly Manifest[] | undefined
 }
 
 export interface ManifestState {
   lease: Lease | null
-  /** What the last order was made from, and until when it holds. */
+  /** The inputs of the last manifest update sent to the host, kept to detect changes. */
   ordered: readonly unknown[]
   orderedUntil: Millis
 }
@@ -45,7 +44,7 @@ export const startManifests = (now: Millis): ManifestState => ({
   orderedUntil: now,
 })
 
-/** A leader renews its own lease at every step, and need not tell its host each time. */
+/** The minimum interval between lease renewals sent to the host. A leader renews its lease on every event. */
 const RENEWAL_MIN_MS = 1_000
 
 export function tickManifests(step: Step): void {
@@ -56,7 +55,7 @@ export function tickManifests(step: Step): void {
   if (!isKubernetes(kind)) return
   const { manifests: own } = state
   own.lease = renewed(step, certified)
-  // Heartbeats that waited in a broken connection arrive together, and say nothing about the present.
+  // Require heartbeats over a period of time, because a stalled connection can deliver outdated ones in a burst.
   const lease =
     own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
   const due = lease === null ? [] : dueNames(step, lease)
@@ -97,7 +96,7 @@ function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
   return lease
 }
 
-/** While the datastore is restored or rebuilt it has no members, so nobody applies anything. */
+/** Whether this server may apply manifests. None may during a restore, when the datastore has no members. */
 const mayApply = (state: NodeState, plan: Plan): boolean =>
   plan.datastore.members.includes(state.id) &&
   !isDistributionHeldBack(state, plan) &&
@@ -105,7 +104,7 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
   !isRecalling(state) &&
   !isOldCopy(state)
 
-/** When a leader last had no newer plan than this one. A new leader knows that once an entry of its term is certified. */
+/** Returns when a leader last confirmed that this plan is current. A new leader must commit an entry first. */
 function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
   const { lastLead } = state.heartbeats

@@ -1,12 +1,12 @@
 /**
- * Finds the machines that Kubernetes is to give up (rule 14). By itself it notices a dead one after a minute, and
- * moves its pods after six.
+ * Finds the machines to mark as failed in Kubernetes (rule 14). Without this, Kubernetes takes one minute to notice a
+ * dead node, and six to move its pods.
  *
- *     silent for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
+ *     unreachable for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
  *
- * Each voter sends a suspect's daemon a message, and knocks at its kubelet. A machine is lost while the leader and
- * a majority of the voters reach neither. So a restart of muster moves nothing. Nor does a switch that fails: at
- * least half of the machines must have been heard since the suspicion began.
+ * Each voter pings the suspect's daemon and probes its kubelet port. A machine is lost while the leader and a majority
+ * of the voters reach neither, so restarting muster moves no pods. A failed switch moves none either, because at least
+ * half of the machines must have responded since the machine became a suspect.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, log, type Step, send, sendAll } from '../base/step.ts'
@@ -35,19 +35,19 @@ import type { NodeState } from '../state.ts'
 
 interface Suspect {
   readonly since: Millis
-  /** Voters that did not reach it, and when they were asked. */
+  /** The voters that could not reach the suspected machine, with the time of each probe request. */
   readonly witnesses: Map<NodeId, Millis>
 }
 
 export interface FailoverState {
-  /** A new leader knows how long this one has been silent. The others did not talk to it before. */
+  /** The previous leader. It is the only node whose downtime a new leader knows from before the election. */
   formerLeader: NodeId | null
   /** When the mesh's path to a peer stopped being direct. */
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
   lookAt: Millis
   askedAt: Millis | null
-  /** As the host was told last. */
+  /** The failed machines that were last reported to the host. */
   lost: readonly NodeId[]
 }
 
@@ -60,7 +60,7 @@ export const startFailover = (): FailoverState => ({
   lost: [],
 })
 
-/** 0 unless this node watches. */
+/** Returns the failover delay, or 0 if failover is disabled or this node is not the active leader. */
 function waitMs(state: NodeState): number {
   if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
   return failoverAfterMs(planOf(state))
@@ -80,7 +80,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     order(step, [])
     return
   }
-  // Waiting messages may be signs of life.
+  // Process queued messages first, because they may show that a machine is alive.
   if (now < own.lookAt || step.isBehind === true) return
   const hasNew = findSuspects(step, plan)
   if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
@@ -90,20 +90,20 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     sendAll(step, votersOf(state), request)
     probe(request)
   }
-  // Agents would answer by their next heartbeat, but that takes seconds.
+  // Ping all members to learn quickly which are alive. Waiting for the agents' heartbeats would take seconds.
   if (hasNew && !isLargeCluster(plan)) ping(step, idsOf(plan))
   order(step, lostMembers(step, plan))
 }
 
 const idsOf = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
 
-/** Whoever gets it answers. */
+/** Sends an empty probe request, which each receiver answers immediately. */
 export function ping(step: Step, ids: readonly NodeId[]): void {
   const { state, now } = step
   for (const id of ids) send(step, id, { kind: 'probe', run: state.session, asked: now, nodes: [] })
 }
 
-/** @returns whether there is a new one */
+/** Updates the set of machines that are suspected to have failed. Returns whether a machine was added. */
 function findSuspects(step: Step, plan: Plan): boolean {
   const { state, now } = step
   const own = state.failover
@@ -129,14 +129,14 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
   const dueAt = since + Math.max(waitMs(state), silentAfterMs(state, id))
   if (now < dueAt) return dueAt
-  // A relayed path leads through the machine's daemon, so it ends with a mere restart of muster.
+  // Wait longer if the mesh path is relayed. It runs through the daemon, so a muster restart also interrupts it.
   const wasDirect =
     state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
     (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= heard
   return wasDirect ? dueAt : Math.max(dueAt, since + FAILOVER_RELAYED_MS)
 }
 
-/** Call this before the state gets the new facts. */
+/** Records when mesh paths stop being direct. Call this before storing the new mesh report in the state. */
 export function noteDirectPaths({ state, now }: Step, facts: MeshFacts): void {
   const { directUntil } = state.failover
   const paths = new Map(facts.peers.map(({ id, path }) => [id, path]))
@@ -177,7 +177,7 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   })
 }
 
-/** An order with machines is a lease, renewed with each look: a core that hangs must not keep them marked. */
+/** Sends the failed machines to the host. The list expires unless renewed, so a hung core leaves none marked. */
 function order(step: Step, lost: readonly Member[]): void {
   const { state, now } = step
   const own = state.failover

@@ -1,4 +1,4 @@
-/** A voter's part in rule 14: it tries the daemons and kubelets of the machines that its leader names. */
+/** Lets a voter probe the daemons and kubelets of the machines that the leader suspects have failed (rule 14). */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { type Step, send } from '../base/step.ts'
 import { PROBE_ROUND_MS } from '../base/timing.ts'
@@ -8,7 +8,7 @@ import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { handleProbeAnswer, isHeardSince, ping } from './lost-machines.ts'
 
-/** What the host is trying now. */
+/** The kubelet probe that the host is currently running. */
 export interface Probing {
   readonly at: Millis
   readonly leader: NodeId
@@ -21,7 +21,7 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   if (plan === null || memberOf(plan, from) === undefined) return
   const { run, asked, nodes } = request
   const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
-  // Without its own mesh a voter reaches nobody, which proves nothing.
+  // A voter whose own mesh is down abstains, because all of its probes would fail.
   if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
     send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
     return
@@ -40,7 +40,7 @@ export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'p
   const { probing } = state
   if (probing?.at !== at) return
   state.probing = null
-  // After so long this machine has stood still, and answers may be waiting.
+  // Discard a late result, because this machine was frozen and replies may still be queued.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
   const { run, asked } = probing.request
   const unreachable = silent.filter((id) => !isHeardSince(state, id, at))

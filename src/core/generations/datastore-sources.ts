@@ -1,10 +1,10 @@
-/** Which server rebuilds a new era's datastore from its data, and who is next if it fails. */
+/** Chooses the servers from whose data `muster recover` can rebuild the datastore. */
 import { compareText, type NodeId } from '../base/ids.ts'
 import { type CertifiedPlan, madeIn, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './generation.ts'
 import type { SurveyAnswer } from './recover.ts'
 
-/** Best first. */
+/** Returns the surviving servers that have usable datastore files, with the most recent data first. */
 export function sourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],

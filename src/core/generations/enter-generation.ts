@@ -1,12 +1,12 @@
 /**
- * How a node moves to the next era (generation.ts).
+ * Moves a node to the next cluster generation (generation.ts).
  *
- * - A server that confirmed one is silent in the era before, and follows no other unless a person here says
- * so.
- * - Machines that come back follow an era with an operator's signature, but not if they have a leader or
- *   newer plans: their own era may be alive. Then both sides report `era.conflict`. A full era
- *   (`isChainFull`) is left even with a leader.
- * - Only a node that is in no plan yet follows an era that all survivors confirmed. Others wait for a person.
+ * - A server that has confirmed a generation stops participating in the previous one. It enters no other generation
+ *   unless an operator confirms that on this server.
+ * - A returning machine automatically enters a generation signed with an operator key, unless it has a leader or a
+ *   newer plan. Its own generation may then still be active, and both sides report `era.conflict`. A generation that
+ *   has reached its limit of voter changes (`isChainFull`) is left even if it has a leader.
+ * - Only non-members automatically enter a generation that all survivors confirmed. Members wait for an operator.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -27,7 +27,7 @@ import { startOfGeneration } from './fresh-state.ts'
 import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
 import type { NextGeneration } from './generations.ts'
 
-/** Of proposed eras. */
+/** The maximum number of proposed cluster generations that a node remembers. */
 const NEXT_MAX = 8
 
 export function leavingBlock(state: NodeState): Blocked | null {
@@ -89,9 +89,9 @@ export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
   'era.leaving',
 ])
 
-// --- into the next one -----------------------------------------------------------------------------------
+// --- entering the next generation ------------------------------------------------------------------------
 
-/** On disk before any survivor hears of it. */
+/** Confirms a new cluster generation and leaves the current one. This is persisted before any peer is told. */
 export function giveConsent(step: Step, era: ClusterGeneration): void {
   keepConsent(step, era)
   const { state } = step
@@ -104,19 +104,19 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
 function keepConsent(step: Step, era: ClusterGeneration): void {
   persist(step, { consent: era })
   const { state } = step
-  // The disk may be in another machine by now. That stays the reason until a person decides.
+  // Keep any unrelated reason for being blocked, such as a moved disk, until an operator resolves it.
   if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))
     state.blocked = leavingBlock(state)
 }
 
-/** Forgets the last era, except for the way from there (`durable.eras`). */
+/** Switches to a new cluster generation and resets the consensus state. `durable.eras` keeps the history. */
 export function enterGeneration(step: Step, era: ClusterGeneration, begun: GenerationRoot): void {
   const { state, now } = step
   const { durable, blocked } = state
   const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
-  // A rotation that this era does not know is lost, and its number will stand for another secret.
+  // Discard a secret from a token rotation that the new plan lacks, because its rotation number will be reused.
   const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
   persist(step, {
     eras: [...durable.eras, era],
@@ -124,11 +124,11 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     restored: false,
     agentSecret: isLost ? null : agentSecret,
     certified: begun.first,
-    // Terms never go back, and votes of the last era do not count.
+    // Terms never decrease, and votes from the previous cluster generation do not count.
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))
-  // The last era may have removed this node without the survivors knowing. A person accepted that.
+  // A removal that the surviving servers did not know about is undone. The operator accepted that risk.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
     state.blocked = null
   blockIfRemoved(step)
@@ -138,7 +138,7 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     index: begun.first.index,
     voters: begun.first.plan.voters.length,
   })
-  // The disk may be an old copy in this era, too.
+  // Check again for a stale disk, because this node may already have signed something in the new generation.
   beginRecall(step)
   beginReplication(step, begun.first.plan.voters[0] === state.id)
   renewRecord(step)

@@ -1,3 +1,4 @@
+/** Reports cluster generations that conflict, await confirmation or have reached the limit of voter changes. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { GENERATION_BEHIND_MS } from '../base/timing.ts'
@@ -12,13 +13,13 @@ export function generationProblems(state: NodeState, now: Millis): HostProblem[]
   return [...conflict(state, now), ...proposed(state), ...(isGenerationFull(state) ? [GENERATION_FULL] : [])]
 }
 
-/** Other nodes stay in another era. */
+/** Reports a split cluster, in which some nodes remain in a different cluster generation. */
 function conflict(state: NodeState, now: Millis): HostProblem[] {
   const own = generationOf(state)
   const plan = planOf(state)
   if (own === null || plan === null) return []
   const begun = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
-  // A node of an earlier era mostly follows at once. Strangers do not count.
+  // Ignore unknown nodes, and give nodes of an earlier generation a short time to catch up.
   const others = [...state.eras.others].filter(
     ([id, { era, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
@@ -49,7 +50,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
   ]
 }
 
-/** `muster recover` here would only say so. */
+/** Whether the new cluster generation excludes this server, in which case `muster recover` would not help. */
 const isDropped = ({ id }: NodeState, begun: NextGeneration | undefined): boolean => {
   if (begun === undefined) return false
   const { base, survivors } = begun.era.start

@@ -1,15 +1,15 @@
 /**
- * A person begins a new era when a quorum is lost for good. This file computes its first plan, and checks
- * what proves it.
+ * Computes and verifies the first plan of a new cluster generation (`era` in stored data and messages). An operator
+ * starts a new generation when the quorum is permanently lost.
  *
- * - **ID.** The hash of the first plan: if two sides both recover, they are two eras.
- * - **Proof.** An operator from the plan before signed it, or each survivor confirmed it on its own machine:
- *   the dead cannot sign, so no majority proves an era. It is safe because only a person begins one, and each
- *   survivor has on disk that it left the era before, ahead of its first message in the new one.
- * - **What it keeps.** All but the lost servers. The index goes on, so that nobody acts on an older plan.
- * - **The datastore** goes on if a survivor saw it work with the survivors alone. Otherwise the best survivor
- *   rebuilds it from its own data, as the only member; no other server's data is used (rule 4). Data of an
- *   initialisation counts, too: only the lost servers may know that it was done.
+ * - **ID.** The ID is the hash of the first plan, so two independent recoveries create two different generations.
+ * - **Proof.** No majority is left to sign. Instead, an operator key from the previous plan signs, or every surviving
+ *   server confirms locally. This is safe because only an operator starts a generation, and each survivor persists that
+ *   it left the old generation before it sends any message in the new one.
+ * - **Plan.** Everything except the lost servers is kept. The index keeps rising, so no node acts on an older plan.
+ * - **Datastore.** It is kept if a survivor saw it working with only the survivors. Otherwise the best survivor
+ *   rebuilds it as the only member, and no other server's data is used (rule 4). Data from an unconfirmed
+ *   initialisation also counts, because only the lost servers may know that it completed.
  */
 import * as z from 'zod'
 import { type Statement, statement } from '../base/codec.ts'
@@ -40,19 +40,19 @@ import {
 } from '../plan/plan.ts'
 import { isMajority } from '../plan/quorum.ts'
 
-/** A machine that was off verifies all of them, each with a whole plan. */
+/** The limit on recoveries. A returning machine must verify every generation, and each contains a whole plan. */
 export const GENERATIONS_MAX = 16
 
 export const generationStartSchema = z.strictObject({
   base: certifiedPlanSchema,
-  /** In order of ID. */
+  /** The surviving servers, sorted by ID. */
   survivors: z.array(nodeIdSchema).min(1).max(7),
-  /** Best first; empty if the datastore goes on as it is, or there is none. */
+  /** The servers that can rebuild the datastore, best first. Empty if no rebuild is needed. */
   sources: z.array(nodeIdSchema).max(7),
-  /** Above all that any survivor knows to be in use. */
+  /** The number of the next mesh address, which is above all that any survivor knows to be in use. */
   nextAddress: countSchema,
   by: z.strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() }),
-  /** Milliseconds since 1970. */
+  /** When the generation was proposed, as Unix time in milliseconds. */
   at: countSchema,
 })
 export type GenerationStart = z.infer<typeof generationStartSchema>
@@ -66,7 +66,7 @@ export type ClusterGeneration = z.infer<typeof generationSchema>
 
 export const generationStatement = (id: Digest): Statement => statement('era', id)
 
-/** The lost servers may have admitted nodes that no survivor heard of: skip their addresses (rule 5). */
+/** Returns how many mesh addresses to skip, because the lost servers may have assigned them unnoticed (rule 5). */
 export function addressGap({ settings }: Plan, nextAddress: number): number {
   if (settings.vpnMode === 'none') return settings.maxNodes
   const left = Math.max(0, addressCapacity(settings.vpnCidr) - nextAddress)
@@ -81,18 +81,18 @@ export function keepsDatastore({ settings, datastore }: Plan, survivors: readonl
 }
 
 /**
- * A learner's data is not enough. Nobody joins before an initialisation is known to be done, so its
- * initialiser has everything or nothing.
+ * Whether the server may have a complete copy of the datastore, which an etcd learner does not. The initialising server
+ * has all data or none, because no server joins before the initialisation is confirmed.
  */
 export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
   datastore.members.includes(id) ||
   (datastore.remains?.nodes.includes(id) ?? false) ||
   (datastore.clusterId === null && datastore.initialiser === id)
 
-/** All servers vote, and a revoked voter is no server. */
+/** Whether a node can be a voter in the next cluster generation. Revoked and departing servers cannot. */
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
-/** Null if the start contradicts its own base. */
+/** Computes a generation's ID and first plan. Returns null if `start` is inconsistent with its base plan. */
 export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = firstPlanOf(start)
   if (plan === null) return null
@@ -109,7 +109,7 @@ export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot |
   return { id, first }
 }
 
-/** Still with the ID of the era before. */
+/** Builds the first plan of a new cluster generation. The result still carries the previous generation's ID. */
 function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
   const before = base.plan
   const isInOrder = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)
@@ -145,7 +145,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: Generati
   }
 }
 
-/** The act lost its holder or its permits, and ends. Only an initialiser goes on while there is no data. */
+/** Releases the disruption lock in a recovery, unless a survivor holds it to initialise a still empty datastore. */
 function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
   const { act } = plan
   if (act?.kind === 'initialise' && remains === null && survivors.includes(act.node)) return plan
@@ -191,7 +191,7 @@ function datastoreOf(
   }
 }
 
-/** `proposed`: some survivors wait for the others. */
+/** How a cluster generation is authorised. `proposed` means that only some survivors have confirmed it. */
 export type GenerationProof = 'operator' | 'confirmed' | 'proposed'
 
 export function proofOf(

@@ -1,4 +1,4 @@
-/** Which nodes are in other eras, and what to tell them. */
+/** Tracks peers that are in other cluster generations, and exchanges the missing generations with them. */
 
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
@@ -18,12 +18,12 @@ export interface NextGeneration {
 }
 
 export interface GenerationsState {
-  /** Those that this node does not enter by itself. */
+  /** Known successor generations that this node will not enter without an operator. */
   readonly next: Map<Digest, NextGeneration>
-  /** With first and last sight. */
+  /** The peers in other cluster generations, with the times when each was first and last seen there. */
   readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
   readonly talkAt: Map<NodeId, Millis>
-  /** When to remind the other survivors. */
+  /** When to resend this server's confirmation to the other surviving servers. */
   tellAt: Millis
 }
 
@@ -41,7 +41,7 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): Generati
   return root
 }
 
-/** Sends a peer of an earlier era what came after it, and asks any other. */
+/** Handles a peer's generation ID. Sends newer generations if the peer is behind, and otherwise requests them. */
 export function seeGeneration(step: Step, from: NodeId, shown: Digest): void {
   const { state, now } = step
   const own = generationOf(state)

@@ -1,6 +1,6 @@
 /**
- * `muster recover`: surveys the servers that are left, and begins a new era (generation.ts) once a person confirms
- * it. An era also ends once its voters have changed too often: then all servers survive.
+ * Implements `muster recover`: queries the remaining servers, and starts a new cluster generation (generation.ts) once
+ * an operator confirms. The command also resets the limit on voter changes, in which case all servers are kept.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -53,7 +53,7 @@ interface Asked {
 interface Draft {
   readonly era: ClusterGeneration
   readonly root: GenerationRoot
-  /** It replaces a lost quorum of the plan, so a leader makes it void. */
+  /** Whether this recovery replaces a lost voter quorum. If so, it becomes invalid once a leader is elected. */
   readonly isForPlan: boolean
 }
 
@@ -65,7 +65,7 @@ export interface RecoverState {
 
 export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), drafts: new Map() })
 
-/** People look several times before they decide. */
+/** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
 const DRAFTS_MAX = 8
 
 // --- the survey ------------------------------------------------------------------------------------------
@@ -177,10 +177,10 @@ const nodeOf = ({ id, name, role }: Plan['members'][number], word: SurveyAnswer 
   datastore: word?.datastore ?? null,
 })
 
-/** Others' eras come before a new one, and proven ones first: they only need to be followed. */
+/** Returns a generation proposed by another server, which takes priority over a new one. Proven ones come first. */
 function waiting(state: NodeState): GenerationProposal | null {
   const known = certifiedOf(state)?.index ?? 0
-  // No era without this node's newest plan.
+  // Ignore unconfirmed proposals that are based on an older plan than this node's.
   const all = [...state.eras.next.values()].filter(
     ({ era, proof }) => proof !== 'proposed' || era.start.base.index >= known,
   )
@@ -244,9 +244,9 @@ function propose(
   const start: GenerationStart = {
     base: certified,
     survivors,
-    // If a person ends the first one's act, the next tries.
+    // If an operator aborts the first server's rebuild, the next server in the list tries.
     sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
-    // Only servers can know of addresses that this plan lacks. Others may make them up.
+    // Only servers can know of assigned addresses that this plan lacks. Reports from agents could be forged.
     nextAddress: Math.max(...plan.voters.map((id) => words.get(id)?.nextAddress ?? plan.nextAddress)),
     by,
     at: wallNow(step),
@@ -262,10 +262,10 @@ function propose(
   return proposalOf(root.id, era, 'new', unsettled(plan, certified, words))
 }
 
-/** Reasons not to vote that do not matter for a new era. */
+/** The conditions that stop a server from voting, but do not exclude it from a new cluster generation. */
 const CAN_GO_ON: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
-/** The datastore's own list of voters counts, which may be longer than the plan's. */
+/** Whether the datastore works with only the survivors. Uses etcd's voter list, which may exceed the plan's. */
 function isServed(
   plan: Plan,
   survivors: readonly NodeId[],
@@ -306,8 +306,8 @@ function recoverError(
       message: `this cluster has already had ${GENERATIONS_MAX} new eras, which is the maximum`,
       hint: 'start a new cluster: `muster reset` on all machines',
     }
-  // A newer plan would have come here with its certificate. Without one only a server's claim counts: it
-  // would not follow an era that lacks what it knows.
+  // Refuse if another server reports a newer plan, because it would not enter a generation based on an older one. The
+  // report comes without a certificate, so only servers are trusted.
   const ahead = [...words].find(([id, word]) => maySurvive(plan, id) && isAfter(word.plan, { term, index }))
   if (ahead !== undefined) {
     const [id, word] = ahead
@@ -323,7 +323,7 @@ function recoverError(
       hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
     }
   }
-  // A server that still asks what it has signed will vote in a moment.
+  // A server that is still running its startup check for a stale disk will be able to vote shortly.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...words].filter(([, word]) => isAble(word)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
@@ -334,7 +334,7 @@ function recoverError(
   }
 }
 
-/** Signed entries that no survivor knows to be committed. */
+/** Returns a warning if a survivor has signed an entry that the lost servers may have committed. */
 function unsettled(plan: Plan, certified: CertifiedPlan, words: ReadonlyMap<NodeId, SurveyAnswer>): string[] {
   const signed = [...words].filter(([, word]) => word.signed !== null && isAfter(word.signed, certified))
   if (signed.length === 0) return []

@@ -1,4 +1,4 @@
-/** What a person sees before a new era. */
+/** Defines the report that `muster recover` shows before the operator confirms a new cluster generation. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { digestSchema } from '../base/record.ts'
@@ -11,9 +11,9 @@ const nodeSchema = z.object({
   role: z.enum(['server', 'agent']),
   answers: z.boolean(),
   plan: positionSchema.nullable(),
-  /** Code of what keeps it from voting; null if it votes. */
+  /** The code of the problem that stops the node from voting, or null if there is none. */
   blocked: z.string().nullable(),
-  /** `logIndex` is that of the last log entry. */
+  /** The state of the node's datastore. `logIndex` is the index of its last log entry. */
   datastore: z
     .object({ epoch: z.number(), healthy: z.boolean(), logIndex: z.number().nullable() })
     .nullable(),
@@ -22,15 +22,15 @@ export type SurveyNode = Inferred<typeof nodeSchema>
 
 const proposalSchema = z.object({
   id: digestSchema,
-  /** new: begins here. confirm: another survivor proposes it. follow: it began without this node. */
+  /** `new`: proposed by this node. `confirm`: proposed by another server. `follow`: already started elsewhere. */
   kind: z.enum(['new', 'confirm', 'follow']),
   survivors: z.array(z.string()),
   dropped: z.array(z.string()),
-  /** Whose data the datastore continues from. */
+  /** The server from whose data the datastore is rebuilt, or null if no rebuild is needed. */
   source: z.string().nullable(),
-  /** Last plan before the new era. */
+  /** The position of the last plan before the new cluster generation. */
   plan: positionSchema,
-  /** Including this one. An operator's signature replaces them. */
+  /** The servers that must still confirm, including this one. An operator key's signature replaces them all. */
   waitsFor: z.array(z.string()),
   consequences: z.array(z.string()),
 })

@@ -1,6 +1,6 @@
 /**
- * Clones: two machines with one identity, because a disk was copied. Two voters with one key could sign two
- * different plans, so both stop taking part.
+ * Detects clones: two machines that share one identity because a disk was copied. Two voters with the same key could
+ * sign conflicting plans, so both machines stop participating.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -14,13 +14,13 @@ import type { Blocked, NodeState } from '../state.ts'
 
 export interface CloneState {
   provenAt: Millis | null
-  /** Nodes that seem to run twice. */
+  /** Other nodes that appear to be running on two machines. */
   readonly others: Map<NodeId, OtherRun>
-  /** An earlier run's addresses, and when this run heard of them. */
+  /** The addresses of an earlier session with this node's key, and when this process learned of them. */
   earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
 }
 
-/** Heard again after a later run. */
+/** A peer's older daemon session that still sends records after a newer session has started. */
 interface OtherRun {
   readonly session: string
   readonly seq: number
@@ -30,13 +30,13 @@ interface OtherRun {
 
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 
-/** One message may be late. Two prove that the earlier run goes on. */
+/** How many records from an older session prove a clone. A single record may just have been delayed. */
 const PROOF_TIMES = 2
 const OTHERS_MAX = 64
 
 /**
- * A copied server must learn that the original is alive before it starts the same member of the datastore. So
- * it waits once, while the host dials an earlier run's addresses.
+ * Whether a starting server is still waiting while the host dials its previous addresses. A cloned server must detect
+ * the original before it starts a second copy of the same datastore member.
  */
 export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: Millis): boolean {
   if (earlier === null || now >= soughtUntil(earlier)) return false
@@ -50,7 +50,7 @@ export function cloneDeadlines({ clones: { earlier } }: NodeState, now: Millis):
   return [{ at: soughtUntil(earlier), why: 'nobody answers where this node ran before' }]
 }
 
-/** A handshake proved it. */
+/** Blocks this node after a handshake proved that another machine has the same key. */
 export function cloneFound(step: Step, address: string): void {
   const { state } = step
   state.clones.provenAt = step.now
@@ -65,17 +65,17 @@ export const clonedBlock = (message: string): Blocked => ({
   hint: 'run `muster reset` on the copy: it becomes a new node, and the original continues',
 })
 
-/** A person let the node go on, but its clone answered meanwhile. */
+/** Keeps a node blocked if its clone was seen recently, even after an operator resolved another problem. */
 export const cloneBlock = ({ id, clones: { provenAt } }: NodeState, now: Millis): Blocked | null =>
   provenAt !== null && now - provenAt < CLONE_GONE_MS
     ? clonedBlock(`another machine runs with this node’s identity (${id})`)
     : null
 
-/** It was reset, or is off. Before this node takes part again, it asks what the clone has signed. */
+/** Whether the clone has disappeared (reset or powered off). The node then checks what it signed, and resumes. */
 export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolean =>
   blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_MS
 
-/** Example: *a*'s disk was copied. The copy starts later, and then the original *a* speaks again. */
+/** Counts records from a peer's older session. They indicate that the original still runs next to a copy. */
 export function watchOtherRun(step: Step, { record }: SignedRecord, newer: SignedRecord): void {
   const { state, now } = step
   const { others } = state.clones
@@ -87,7 +87,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   setBounded(others, record.id, rival, OTHERS_MAX)
   if (times < PROOF_TIMES) return
   if (times === PROOF_TIMES) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
-  // Tells the machine that is connected about the other one, and its addresses.
+  // Send the clone's record to the connected machine, so that it learns the clone's addresses.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
 

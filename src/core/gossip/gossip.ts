@@ -43,20 +43,20 @@ import {
 } from './record-store.ts'
 
 export interface GossipState extends RecordStore {
-  /** Of this node's record. */
+  /** The sequence number of this node's own record. */
   seq: number
   renewAt: Millis
   roundAt: Millis
   askedAt: Millis
-  /** To notice changes cheaply. */
+  /** Counts record updates, so that callers can detect changes cheaply. */
   changes: number
-  /** Counts restarts and moves of members. */
+  /** Counts restarts and WireGuard endpoint changes of members. */
   moves: number
-  /** The session with this node's key that once had a higher number. */
+  /** Another session with this node's key whose sequence number once overtook ours. A repeat indicates a clone. */
   outbid: string | null
-  /** For founding's settle time. */
+  /** When a new node was last discovered. Bootstrap measures its settle time from this point. */
   newcomerAt: Millis
-  /** Lately restarted nodes, and when this one heard of it. */
+  /** Recently restarted nodes, with the time when this node learned of each restart. */
   readonly ranAnew: Map<NodeId, Millis>
 }
 
@@ -81,7 +81,7 @@ export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =
 export const freshRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(freshUnordered(state, now), (record) => record.id)
 
-/** With a genesis a node renews its record only every few minutes, so connected nodes count, too. */
+/** Returns the records that are fresh or belong to connected peers. Members renew only every few minutes. */
 export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
     .filter((known) => isFresh(state, known, now) || state.links.has(known.signed.record.id))
@@ -102,7 +102,7 @@ export function renewRecord(step: Step): void {
   const { state } = step
   const { gossip } = state
   gossip.seq += 1
-  // Reserved on disk before use, so that a restart never signs a number twice.
+  // Reserve sequence numbers on disk before using them, so that a restart never signs a number twice.
   if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK })
   const signed = signRecord(step.crypto, {
     id: state.id,
@@ -125,7 +125,7 @@ export function renewRecord(step: Step): void {
   sendAll(step, somePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
 }
 
-/** Short while any node looks for a cluster: it must tell living nodes from remembered ones. */
+/** Returns the record renewal interval. It is short while any node is in discovery and must see who is alive. */
 function renewalPeriod(step: Step): number {
   const { state, now } = step
   if (state.genesisId === null) return RECORD_RENEW_MS
@@ -138,11 +138,11 @@ function renewalPeriod(step: Step): number {
     : workShare(state, LARGE_CLUSTER_FROM) * RECORD_FORMED_RENEW_MS
 }
 
-/** With n times this many members, each does expensive things n times less often. */
+/** Returns the factor by which to slow down expensive work: the cluster size divided by `members`, rounded up. */
 export const workShare = ({ durable }: NodeState, members: number): number =>
   Math.max(1, Math.ceil((durable.certified?.plan.members.length ?? 0) / members))
 
-/** As far as this node alone can tell. */
+/** Whether this node can take part in bootstrap, judging only by its local state. */
 export function mayPromise(state: NodeState): boolean {
   return (
     state.blocked === null &&
@@ -157,12 +157,12 @@ export function handleConnected(step: Step, peer: NodeId): void {
   const { gossip, id, recall } = step.state
   const own = gossip.records.get(id)
   if (own !== undefined) {
-    // A starting voter first asks for its earlier run's record, as its new one replaces that.
+    // A starting voter first requests its own previous record for clone detection, since the new one replaces it.
     if (recall.until !== null)
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
     send(step, peer, { kind: 'records', records: [own.signed] })
   }
-  // In larger networks nearly every new connection brings news, so only one side compares.
+  // In larger networks the stores nearly always differ, so only the node with the lower ID starts the comparison.
   if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
 }
 
@@ -177,7 +177,7 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
   }
 }
 
-/** A newcomer asks one node at a time, as each has the same records. */
+/** Requests missing records. Larger networks ask one peer at a time, because all have the same records. */
 function askForRecords(step: Step, peer: NodeId, parts: number[] | null, pull: boolean): void {
   const { gossip } = step.state
   if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.askedAt < RECORDS_ASK_MS) return
@@ -190,7 +190,7 @@ function differs(state: NodeState, message: MessageOf<'digest'>): boolean {
   return message.genesis !== state.genesisId || (message.plan?.index ?? -1) < index
 }
 
-/** A small store is compared as a whole. */
+/** Requests the records of the buckets whose hashes differ. A small store without buckets is compared in full. */
 export function handleSummary(step: Step, from: NodeId, message: MessageOf<'summary'>): void {
   const { state } = step
   const own = state.gossip.parts
@@ -250,14 +250,14 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
 }
 
 /**
- * This run did not sign it. If an earlier one did, a higher sequence number settles it; a session that gets
- * ahead again is a clone.
+ * Handles a record with this node's ID from another session. A leftover from before a restart is superseded with a
+ * higher sequence number. If the same session overtakes this node again, it is a clone.
  */
 function meetOwnRecord(step: Step, record: NodeRecord): void {
   const { state } = step
   const { gossip } = state
   if (record.session === state.session) return
-  // Whoever answers there is another machine: an earlier run of this one cannot.
+  // Dial the record's other addresses. Any machine that answers there with this node's key is a clone.
   const elsewhere = record.addresses.filter((address) => !state.addresses.includes(address))
   if (elsewhere.length > 0) {
     step.effects.push({ kind: 'dial', peer: state.id, addresses: elsewhere })
@@ -284,7 +284,7 @@ function keep(step: Step, signed: SignedRecord): boolean {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
     }
   }
-  // A machine that looks for a cluster must soon see that this one is alive, or it founds another beside it.
+  // Renew this node's record promptly for a machine in discovery, which might otherwise form a second cluster.
   const isBack = before === undefined || !isFresh(step.state, before, step.now)
   if (isBack && step.state.genesisId !== null && signed.record.genesis === null) {
     const share = workShare(step.state, SHARED_WORK_FROM)
@@ -299,7 +299,7 @@ function keep(step: Step, signed: SignedRecord): boolean {
   const known = before?.signed.record
   const isNewRun = known?.session !== signed.record.session
   const hasMoved = isNewRun || !sameItems(known.endpoints, signed.record.endpoints)
-  // Only members count: the mesh needs a newcomer's endpoints once the plan has it.
+  // Count only members, because the mesh does not need a node's endpoints until the node is in the plan.
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
@@ -307,11 +307,11 @@ function keep(step: Step, signed: SignedRecord): boolean {
   return true
 }
 
-/** If the node's disk was copied, its earlier run goes on elsewhere, and must soon see the other's record. */
+/** Gossips with a restarted peer. If the restart was really a clone, the original then sees the clone's record. */
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step
   const { gossip, links } = state
-  // Some of its connected peers are enough.
+  // Only a random sample of the restarted node's peers needs to do this.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
   const isAsked = step.now - (gossip.ranAnew.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.ranAnew, id, step.now, RESTARTS_ASKED_MAX)
@@ -319,13 +319,13 @@ function checkForClone(step: Step, id: NodeId): void {
   if (!isAsked) sendDigest(step, id, true)
 }
 
-/** News to a machine that was away, and still fresh for all others. */
+/** Whether this node's record is recent enough that a returning machine does not need a new one. */
 function isRenewedLately({ state, now }: Step): boolean {
   const own = state.gossip.records.get(state.id)
   return own !== undefined && now - own.advancedAt < RECORD_RENEW_MS
 }
 
-/** Never a member's. */
+/** Evicts the oldest record of a non-member. Returns false if there is none. */
 function evictStranger(step: Step): boolean {
   const { gossip, durable, id: self } = step.state
   const admitted = new Set(durable.certified?.plan.members.map((member) => member.id))
@@ -383,7 +383,7 @@ function sendDigest(step: Step, peer: NodeId, pull: boolean): void {
     records: recordsDigest(step),
     genesis: genesisId,
     plan: plan === null ? null : { term: term(plan.term), index: plan.index },
-    // The first era has the genesis' ID.
+    // The first cluster generation is sent as null, because its ID equals the genesis ID.
     era: root === null || root.id === genesisId ? null : root.id,
     pull,
   })

@@ -1,4 +1,4 @@
-/** A node's records. Two nodes compare theirs by one hash, or by one for each bucket. */
+/** Stores gossip records. Two nodes compare their stores by one overall hash, or by one hash per bucket. */
 import { hashOf, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
 import type { SignedRecord } from '../base/record.ts'
@@ -10,11 +10,11 @@ export interface KnownRecord {
   readonly signed: SignedRecord
   /** When this node first saw this sequence number, by its own clock. */
   readonly advancedAt: Millis
-  /** Among founders. Hashed once, as every step before the genesis compares them. */
+  /** The hash that orders bootstrap candidates. It is cached, because bootstrap compares ranks on every event. */
   readonly rank: string
 }
 
-/** By the first digits of the rank: the same records on every node. */
+/** A group of records whose rank hashes share a prefix. All nodes assign a record to the same bucket. */
 interface RecordBucket {
   readonly seqs: Map<NodeId, number>
   /** Cached hash; null after a change. */

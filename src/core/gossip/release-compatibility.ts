@@ -1,7 +1,7 @@
 /**
- * Which releases work together: this one, the one before it and the next, if they know the cluster's
- * format level. Others are only shown the cluster,
- * so that they found no second one: a vote, a permit or a cause may mean something else there.
+ * Decides which releases can work together: this one, the previous and the next, if they support the cluster's format
+ * level. Other releases may interpret votes, permits and plan changes differently. They can only discover the cluster,
+ * which stops them from forming a second one.
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -18,18 +18,18 @@ const SHOW_A_CLUSTER: ReadonlySet<Message['kind']> = new Set([
   'records',
   'genesis.pull',
   'genesis.share',
-  // Without an answer, `muster recover` there would take this machine for lost.
+  // Without an answer, `muster recover` on the peer would treat this machine as lost.
   'survey',
 ])
 
-/** That of 0.2.0. When you raise it, test/architecture lists the code that can go. */
+/** The oldest supported format level (0.2.0). When you raise it, test/architecture lists the obsolete code. */
 export const OLDEST = 15
 
 const isCompatible = (release: number): boolean => release >= OLDEST && release <= LEVEL + 1
 
 const clusterLevel = ({ durable }: NodeState): number => levelOf(durable.certified?.plan)
 
-/** The highest level that a machine knows. Until its record is here, it is taken to know just the cluster's. */
+/** Returns the highest format level that a peer supports. Assumes the cluster's level until its record arrives. */
 export const levelOfPeer = (state: NodeState, id: NodeId): number =>
   recordOf(state, id)?.rules ?? clusterLevel(state)
 
@@ -39,7 +39,7 @@ export const isBelowLevel = (state: NodeState, id: NodeId): boolean =>
 export const isCompatibleMessage = (state: NodeState, from: NodeId, { kind }: Message): boolean =>
   SHOW_A_CLUSTER.has(kind) || (isCompatible(levelOfPeer(state, from)) && !isBelowLevel(state, from))
 
-/** Names the machines that would work with this release, but cannot read the plan. */
+/** Reports machines that are compatible with this release, but too old for the cluster's format level. */
 export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
   const names = presentRecords(state, now)
     .filter(({ id, rules }) => isCompatible(rules) && isBelowLevel(state, id))

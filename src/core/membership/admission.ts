@@ -1,4 +1,4 @@
-/** How a machine joins after the founding, or comes back: the leader adds it as an agent (rule 9). */
+/** Admits new and returning machines to an existing cluster. The leader adds them as agents (rule 9). */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
@@ -19,12 +19,12 @@ export interface AdmissionState {
   askAt: Millis
   askNext: number
   answer: MessageOf<'join.answer'>['state'] | null
-  /** When a leader last answered, or a server that knows one. */
+  /** When a join request was last answered by the leader, or by a server that knows the leader. */
   ledAt: Millis
   lookupAt: Millis
-  /** When to tell a removed node again. */
+  /** The earliest time at which each removed node is notified of its removal again. */
   readonly toldOut: Map<NodeId, Millis>
-  /** Replaced while away, this server asks to be taken back. */
+  /** Whether this server was replaced while it was unreachable, and is now asking to rejoin. */
   returns: boolean
 }
 
@@ -38,7 +38,7 @@ export const startAdmission = (now: Millis): AdmissionState => ({
   returns: false,
 })
 
-/** A look-up in the DHT costs other machines some hundred milliseconds: several members ask less often. */
+/** The base interval of DHT lookups. Each costs peers a few hundred milliseconds, so larger clusters slow down. */
 const LOOKUP_MS = 5_000
 
 export function tickAdmission(step: Step): void {
@@ -58,7 +58,7 @@ export function tickAdmission(step: Step): void {
   send(step, asked, { kind: 'join', era: certified.plan.era, record: own.signed })
 }
 
-/** Clones do not come back. */
+/** Whether this node may ask to join. A replaced server may, unless it has detected a clone of itself. */
 const mayAsk = ({ blocked, admission, clones }: NodeState): boolean =>
   blocked === null || (admission.returns && clones.provenAt === null)
 

@@ -1,4 +1,4 @@
-/** How members treat a removed node (rule 10): nobody serves it, and it is told why. */
+/** Handles removed nodes (rule 10). Members reject their requests, and send them the plan that removed them. */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
@@ -15,9 +15,8 @@ const isOut = (state: NodeState, id: NodeId): boolean => {
 }
 
 /**
- * Whatever a removed node asks, it gets the plan that says so. Exceptions: a leader that leaves names its
- * successor; a machine that missed the founding needs the genesis to read the plan; a replaced server asks to
- * be taken back.
+ * Whether to handle a message. A removed node only gets the plan that removed it, with three exceptions: a departing
+ * leader may name its successor, any node may fetch the genesis to verify the plan, and a replaced server may rejoin.
  */
 export function mayHear(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
@@ -28,7 +27,7 @@ export function mayHear(step: Step, from: NodeId, message: Message): boolean {
   return false
 }
 
-/** A node of another era may be a member there, and must hear of this era first. */
+/** Whether the sender is in another cluster generation. It must learn of this one before it can verify the plan. */
 const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||
   (message.kind === 'digest' && (message.era ?? state.genesisId) !== generationOf(state))
@@ -51,7 +50,7 @@ export function disconnectRevoked(step: Step, connected: NodeId | null = null): 
   const text = peers.join()
   if (text === state.lastOrders.shunned && (connected === null || !peers.includes(connected))) return
   state.lastOrders.shunned = text
-  // Without this last message a revoked node would never know why nobody answers.
+  // Send the plan before disconnecting, so that the node learns that it was revoked.
   const certified = certifiedOf(state)
   for (const id of connected === null ? peers : [])
     if (certified !== null && state.links.has(id)) send(step, id, { kind: 'plan.share', certified })
@@ -59,8 +58,8 @@ export function disconnectRevoked(step: Step, connected: NodeId | null = null): 
 }
 
 /**
- * A reset machine comes back as another node, and its old self would stay in every list. Only an agent asks,
- * and only after DISCOVERY_MS without a clone: resetting a copied disk must not remove the original.
+ * Asks the leader to remove this agent before a reset, so that its old identity does not stay listed. The agent must
+ * have run for DISCOVERY_MS without finding a clone, because resetting a copy must not remove the original.
  */
 export function askToLeave(step: Step): void {
   const { state, now } = step

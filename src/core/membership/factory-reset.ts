@@ -1,14 +1,14 @@
-/** A factory reset is a removal with a mark that the machine was given before. */
+/** Recognises a factory reset in the plan: a removal that carries a marker previously given to the machine. */
 import type { NodeId } from '../base/ids.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
 
-/** Level 15 keeps a mark only as long as the history has the removal. */
+/** The reset marker is no longer known. Format level 15 keeps it only while the removal is in the history. */
 export const MARK_FORGOTTEN = 'forgotten'
 
 /**
- * The mark with which a person removed the node. Null until the removal is complete, when neither the voters nor the
- * datastore count it; and null if it was removed without one, given up as dead, replaced or revoked.
+ * Returns the factory reset marker of a removed node. Returns null until the node has left both the voters and the
+ * datastore, and also if the node was removed without a marker, marked as failed, replaced or revoked.
  */
 export function resetMarkOf(plan: Plan, id: NodeId): string | null {
   const left = departedOf(fromOldPlan(plan), id)

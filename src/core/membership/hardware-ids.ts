@@ -1,6 +1,6 @@
 /**
- * Hashed hardware IDs that tell a machine from its clone: a copied disk brings /etc/machine-id along, and
- * small boards have no DMI. One replaced part alone proves nothing.
+ * Compares hashed hardware IDs to distinguish a machine from its clone. They are needed because /etc/machine-id is
+ * copied with the disk, and small boards have no DMI. Replacing only a disk or a network interface is tolerated.
  */
 import * as z from 'zod'
 import type { Digest } from '../base/ids.ts'
@@ -9,11 +9,11 @@ import { digestSchema } from '../base/record.ts'
 export const HARDWARE_IDS_MAX = 32
 
 export const hardwareIdsSchema = z.strictObject({
-  /** Serial number; null also if other boards have the same. */
+  /** The hash of the board's serial number, or null if the number is missing or not unique. */
   board: digestSchema.nullable(),
-  /** MAC addresses of physical interfaces, sorted. */
+  /** The sorted hashes of the MAC addresses of the physical network interfaces. */
   networks: z.array(digestSchema).max(HARDWARE_IDS_MAX).readonly(),
-  /** Serial numbers, sorted. */
+  /** The sorted hashes of the disks' serial numbers. */
   disks: z.array(digestSchema).max(HARDWARE_IDS_MAX).readonly(),
 })
 export type HardwareIds = z.infer<typeof hardwareIdsSchema>
@@ -28,7 +28,7 @@ export function isOtherMachine(known: HardwareIds, found: HardwareIds): boolean 
 const areOthers = (known: readonly Digest[], found: readonly Digest[]): boolean =>
   known.length > 0 && found.length > 0 && !found.some((sign) => known.includes(sign))
 
-/** Missing kinds keep their old values: a driver may load late, or an adapter be unplugged. */
+/** Updates the stored IDs, but keeps any kind that is now missing: a driver may be late or an adapter unplugged. */
 export const renewedHardwareIds = (known: HardwareIds, found: HardwareIds): HardwareIds => ({
   board: found.board ?? known.board,
   networks: found.networks.length > 0 ? found.networks : known.networks,

@@ -1,4 +1,4 @@
-/** When the leader may raise the format level: only if every member's muster is known to read it (rule 16). */
+/** Checks that the format level is raised only if every member is known to support the new level (rule 16). */
 import { joinNames } from '../base/join-names.ts'
 import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
@@ -10,14 +10,14 @@ import { isImageOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
-/** Members whose muster is known to be too old. */
+/** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
   const older = plan.members.filter(({ id }) => (recordOf(state, id)?.rules ?? level) < level)
   if (older.length === 0) return null
   return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
 }
 
-/** A silent machine may have fallen back since its last record. */
+/** Checks that the level can be raised. All members must be reachable, since one may have booted an older image. */
 export function raiseError({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
   const unknown = plan.members.filter(
     ({ id }) =>
@@ -32,7 +32,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   )
 }
 
-/** The muster of a staged image was checked against the present level only. */
+/** Rejects raising the format level while an OS image is staged, since it was checked only for the current one. */
 function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null
   const waiting = members.filter(
@@ -48,7 +48,7 @@ function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | n
 
 const namesOf = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
 
-/** A rollback must not take machines to a muster that cannot read their state any more. */
+/** Rejects an OS rollback to an image whose muster release may be too old to read the machine's state. */
 export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
   const { os, raisedFrom } = plan
   if (os === null || raisedFrom === undefined) return null

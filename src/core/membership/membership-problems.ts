@@ -1,3 +1,4 @@
+/** Reports membership problems, such as pending approvals, too few servers and stuck disruption locks. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { HOLDER_SILENT_MS, LOCK_LONG_MS } from '../base/timing.ts'
@@ -27,7 +28,7 @@ export function membershipProblems(state: NodeState, plan: Plan, now: Millis): H
   ]
 }
 
-/** With this cluster's genesis, but never a member. */
+/** Returns the nodes that have this cluster's genesis but have never been members. */
 const newcomers = (state: NodeState, plan: Plan, now: Millis): readonly { id: string; name: string }[] =>
   presentRecords(state, now)
     .filter(({ id, genesis }) => genesis === state.genesisId && memberOf(plan, id) === undefined)
@@ -70,7 +71,7 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [problem('server.no-spare', `there is no spare to replace ${names}`, `bring it back, or ${spare}`)]
 }
 
-/** Explains why the wait exceeds `replace_after`. */
+/** Explains why replacing an unreachable server takes longer than `replace_after`. */
 function waitedFor(plan: Plan, names: string): HostProblem[] {
   const patience = replaceDelayMs(plan)
   if (patience <= plan.settings.replaceAfterMs) return []
@@ -86,7 +87,7 @@ function waitedFor(plan: Plan, names: string): HostProblem[] {
   ]
 }
 
-/** Agents that become servers by themselves. */
+/** Returns the live agents that may be promoted to servers automatically. */
 const sparesOf = (state: NodeState, { members, settings }: Plan, now: Millis): Plan['members'] =>
   members.filter(
     ({ id, role, mayServe }) =>
@@ -95,11 +96,11 @@ const sparesOf = (state: NodeState, { members, settings }: Plan, now: Millis): P
 
 const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesOf(state, plan, now).length > 0
 
-/** One or two servers survive no failure, and nothing looks wrong. */
+/** Reports a cluster with only one or two servers, which looks healthy but cannot tolerate a server failure. */
 function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.act !== null) return []
-  // A cluster grows from one server to three, and never stays at two.
+  // A single server needs two spare agents, because automatic promotion never stops at two servers.
   const { members, settings } = plan
   const isAlone =
     servers.length === 1 && members.length > 2 && serverTarget(settings.servers, members.length) > 1
@@ -145,7 +146,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-/** Silent agents in their turn. They hold no act, so {@link longLock} does not see them. */
+/** Reports agents that became unreachable in their rollout step. {@link longLock} covers only lock holders. */
 function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
@@ -156,13 +157,13 @@ function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   })
 }
 
-/** For a turn that is older than the history, returns the age of the oldest entry. */
+/** Returns the age of a node's rollout step, or of the oldest history entry if the step began before that. */
 export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
   const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
   return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))
 }
 
-/** It may be on its way back, and only a person can tell. */
+/** Reports an unreachable lock holder. Only an operator can tell whether the machine will come back. */
 const ghost = (
   holder: string,
   { kind, attempt }: Pick<DisruptionLock, 'kind' | 'attempt'>,
@@ -177,7 +178,7 @@ const ghost = (
 const ghostHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
-/** By the leader's wall clock, but at least since this node saw the act: that clock may be ahead. */
+/** Returns when the lock was acquired: the leader's timestamp, or when this node first saw the lock if earlier. */
 export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act } = plan
   if (act === null) return null

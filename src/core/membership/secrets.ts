@@ -1,8 +1,7 @@
 /**
- * The secrets behind the cluster's tokens (rules 9 and 10). The plan has the servers' secret, sealed to each.
- * The agents' is derived from it: an agent gets it sealed from a server, and keeps it so on its disk.
- *
- * After a rotation the former secret is kept beside the new one, because nodes change one by one.
+ * Manages the secrets from which the cluster's tokens are derived (rules 9 and 10). The plan contains the server
+ * secret, encrypted for each server. Agents fetch a derived secret from a server, and store it encrypted. After a
+ * rotation the previous secret is kept too, because nodes switch one at a time.
  */
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
@@ -31,7 +30,7 @@ const agentsContext = (state: NodeState, generation: number): string =>
 
 export interface Secrets {
   readonly current: Uint8Array
-  /** Before the last rotation; null if there was none. */
+  /** The secret from before the last rotation, or null if there has been no rotation. */
   readonly former: Uint8Array | null
 }
 
@@ -69,11 +68,11 @@ export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
   return plan.members.filter(({ role }) => role === 'server').map((member) => sealedTo(step, member, next))
 }
 
-/** It reveals neither the servers' secret nor another generation's. */
+/** Derives the agent secret. It reveals neither the server secret nor the agent secret of another rotation. */
 export const agentSecretFrom = (serverSecret: Uint8Array, generation: number): Uint8Array =>
   hkdf(sha256, serverSecret, undefined, utf8ToBytes(`muster agents ${generation}`), SECRET_BYTES)
 
-/** If the servers' secret did not change, only the generation differs. */
+/** Derives the current and previous agent secrets. Both use the same server secret if that was never rotated. */
 function agentSecretsFrom({ current, former }: Secrets, generation: number): Secrets {
   return {
     current: agentSecretFrom(current, generation),
@@ -81,7 +80,7 @@ function agentSecretsFrom({ current, former }: Secrets, generation: number): Sec
   }
 }
 
-/** An agent without the newest has only the former. */
+/** Returns the agent secrets known to this node. `current` is null until an agent has fetched the newest one. */
 export function agentSecretsOf(
   step: Step,
   plan: Plan,
@@ -101,14 +100,14 @@ export function agentSecretsOf(
 
 const NOTHING = { current: null, former: null } as const
 
-/** For the network's token, after a rotation. */
+/** Derives the secret of the rotated network token. Returns null if it is unknown or there was no rotation. */
 function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
   const { current } = plan.agentGeneration === 0 ? NOTHING : agentSecretsOf(step, plan)
   if (current === null) return null
   return hkdf(sha256, current, undefined, utf8ToBytes('muster network token'), SECRET_BYTES)
 }
 
-/** Blocked nodes are told, too, or they would admit machines with the former token. */
+/** Passes the rotated network secret to the host. Blocked nodes do so too, or they would accept the old token. */
 export function tellNetworkSecret(step: Step): void {
   const { state } = step
   const plan = planOf(state)
@@ -132,7 +131,7 @@ function hasNewest(state: NodeState, plan: Plan): boolean {
 export function lacksSecret(state: NodeState): boolean {
   const plan = planOf(state)
   if (plan === null || state.blocked !== null) return false
-  // Without Kubernetes it only matters after a rotation, when the network's token is made from it.
+  // Without Kubernetes, the agent secret is needed only after a rotation, to derive the new network token.
   if (!isKubernetes(plan.settings.distribution) && plan.agentGeneration === 0) return false
   if (!isMember(state) || isServer(plan, state.id)) return false
   return !hasNewest(state, plan)

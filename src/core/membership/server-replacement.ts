@@ -1,6 +1,6 @@
 /**
- * The leader keeps the number of servers: it replaces dead ones, promotes agents, carries out removals. Each
- * step needs both quorums, the plan's and the datastore's, before and after it (rule 6).
+ * Maintains the number of servers. The leader replaces failed servers, promotes agents and carries out removals. Both
+ * the voters and the datastore must have a quorum before and after each step (rule 6).
  */
 
 import { compareText, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -41,13 +41,13 @@ import { sealServerSecret } from './secrets.ts'
 import { silentMs, watchSilence } from './silence.ts'
 
 export interface MembershipState {
-  /** A new leader starts afresh. */
+  /** The leader term that this state belongs to. The state is reset when the term changes. */
   term: Term
   lookAt: Millis
-  /** Another promotion may follow until then, before anything else begins. */
+  /** Until this time, other changes wait so that a second promotion can make the number of servers odd. */
   growingUntil: Millis
   readonly damagedSince: Map<NodeId, Millis>
-  /** Servers that the plan counts in the datastore, which does not have them. */
+  /** Servers that the plan lists as datastore members but etcd does not, with the time when that was noticed. */
   readonly droppedSince: Map<NodeId, Millis>
   removal: Removal | null
 }
@@ -55,9 +55,9 @@ export interface MembershipState {
 interface Removal {
   readonly attempt: number
   readonly since: Millis
-  /** By the datastore. */
+  /** Whether the datastore has listed the server as a member at any time during this removal. */
   wasListed: boolean
-  /** Since when the others cannot spare the server. */
+  /** Since when removing the server would break a quorum. Null while the removal is safe. */
   unsafeSince: Millis | null
 }
 
@@ -101,8 +101,8 @@ export function tickMembership(step: Step): void {
 }
 
 /**
- * In a new era the datastore may still have members that the era dropped. Only a leader that is a member
- * itself can remove them.
+ * Transfers leadership to a datastore member if etcd still lists servers that `muster recover` dropped. Only a leader
+ * that is itself a datastore member can remove them.
  */
 function handsOver(step: Step, plan: Plan): boolean {
   const { state, now } = step
@@ -128,8 +128,8 @@ function watchDamaged({ state, now }: Step, plan: Plan): void {
 }
 
 /**
- * Example: *a* is being demoted, the datastore drops it, and a person breaks the act before the plan says so.
- * The plan has to drop *a*, too, or it never joins again.
+ * Tracks servers that etcd has removed but the plan still lists as datastore members. This happens if an operator
+ * breaks the lock during a demotion. The plan must be corrected, or the server would never rejoin the datastore.
  */
 function watchDropped({ state, now }: Step, plan: Plan): void {
   const { droppedSince } = state.membership
@@ -181,7 +181,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
   if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null)
     return { kind: 'promote', spare }
-  // The next spare needs a moment to catch up. Nothing else begins with an even number of servers.
+  // While the number of servers is even, hold back other changes until the next spare agent has caught up.
   if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({
@@ -190,11 +190,11 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   }))
   const first = dead.find(({ fault }) => fault === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
-  // A learner left by a failed join disappears by itself, unless the next joiner takes its place at once.
+  // Wait until the etcd learner left by a failed join is removed. Starting another join would add a new learner.
   return dead.some(({ fault }) => fault === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
-/** Facts may be older than the datastore's last change. */
+/** Updates the plan for a server that etcd no longer lists. Waits first, since status reports may be outdated. */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
   if (first === undefined) return null
@@ -203,7 +203,7 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
   return { kind: 'datastore-left', node, attempt: plan.acts }
 }
 
-/** The named successor, or the same machine with a new identity, once nothing is left of the old one. */
+/** Finds an agent that can take over a departed node's now unused name: its successor, or the reset machine. */
 function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
   for (const left of plan.departed) {
     const heir = left.successor ?? plan.members.find((member) => wantsNameOf(member, left))?.id
@@ -214,7 +214,7 @@ function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
   return undefined
 }
 
-/** As text after 'waits for'. */
+/** Describes the next membership change as a phrase that completes "waits for …". Null if there is none. */
 export function serversChange({ state, now }: Step, plan: Plan): string | null {
   const next = nextChange(state, plan, now)
   switch (next?.kind) {
@@ -233,22 +233,21 @@ export function serversChange({ state, now }: Step, plan: Plan): string | null {
   }
 }
 
-// --- who is lost, and who may take its place -------------------------------------------------------------
+// --- failed servers and their replacements ---------------------------------------------------------------
 
 const servers = (plan: Plan): Member[] => plan.members.filter(({ role }) => role === 'server')
 const target = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
 const isMoreThanWanted = (plan: Plan): boolean => servers(plan).length > target(plan)
 
-/** Two are added, or none: from 1 to 3 by way of 2. */
+/** Whether to promote another agent. An odd number of servers grows only if two spare agents are available. */
 function wantsAnother(plan: Plan, spares: number): boolean {
   const count = servers(plan).length
   return count < target(plan) && spares >= (count % 2 === 1 ? 2 : 1)
 }
 
 /**
- * `replace_after`, and {@link REPLACE_BACKOFF_FACTOR} times as long for each morning on which replaced
- * servers came back: they had been switched off, not lost. Otherwise the servers would change every night,
- * with a copy of the datastore each time.
+ * Returns `replace_after`, multiplied by {@link REPLACE_BACKOFF_FACTOR} for each time that replaced servers came back.
+ * Otherwise a site that powers servers off at night would replace them, and copy the datastore, every night.
  */
 export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan): number {
   const isReturn = (line: Plan['history'][number] | undefined): boolean => line?.cause === 'readmitted'
@@ -259,10 +258,10 @@ export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan):
   )
 }
 
-/** Silent, or with damaged data, for the whole wait, and not healthy by the datastore either. */
+/** Returns the servers that were unreachable or corrupt for the replacement delay, and are not healthy in etcd. */
 export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[] {
   const replaceAfterMs = replaceDelayMs(plan)
-  // The count may be older than this leader, which needs its own view first.
+  // The downtime counters may predate this leadership, so first wait for fresh status reports.
   const ledMs = now - (state.replication.leadership?.since ?? now)
   if (replaceAfterMs === 0 || ledMs < FACTS_REPEAT_MS) return []
   const healthy = new Set(
@@ -275,13 +274,13 @@ export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[]
   })
 }
 
-/** The fittest first. */
+/** Returns the agents that can be promoted to servers, with the most suitable first. */
 export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Member[] {
   const agents = plan.members.filter(
     (member) =>
       member.role === 'agent' &&
       (member.mayServe || plan.settings.promote === 'any') &&
-      // An agent in its turn is about to reboot, and no voter lets it serve before it is back.
+      // An agent in its rollout step is about to reboot, and voters reject its promotion until it is back.
       osRolloutStepOf(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
@@ -305,11 +304,11 @@ export function isCaughtUp(state: NodeState, id: NodeId, now: Millis): boolean {
 const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
   isAlive(state, id, now) && factsOf(state, id)?.stage === 'ready'
 
-// --- what must be healthy --------------------------------------------------------------------------------
+// --- quorum checks ---------------------------------------------------------------------------------------
 
 /**
- * The living voters must also be a majority of the larger number, or a newcomer that dies at once would take
- * the cluster down. Beside a lone voter, the second signs first instead.
+ * Returns why no agent can be promoted now, or null. The live voters must be a majority even after the promotion, in
+ * case the new server fails immediately. A single voter is exempt, because the second voter signs first.
  */
 export function promotionError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { length } = plan.voters
@@ -322,11 +321,11 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
 
 export const LEARNER_PENDING = 'another server is still joining the datastore'
 
-/** Null if the server can be removed (rule 6). */
+/** Returns why the server cannot be removed safely (rule 6), or null if it can. */
 export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  // The status shows a server as silent seconds before its answers to the leader are missed.
+  // Also check liveness as shown in the status, which detects an unreachable server seconds before check-quorum.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const silent = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
   if (silent !== null) return `without it only ${silent.well} of ${silent.all} servers answer`
@@ -340,7 +339,7 @@ export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Mill
   return lack === null ? null : `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy`
 }
 
-// --- what is done to a server ----------------------------------------------------------------------------
+// --- removing a server -----------------------------------------------------------------------------------
 
 const isListed = (state: NodeState, name: string): boolean =>
   state.heartbeats.view.datastore?.members.some((member) => member.name === name) ?? false
@@ -351,13 +350,13 @@ export const isNameFree = (
   { id, name }: Pick<Member, 'id' | 'name'>,
 ): boolean => !isCounted(plan, id) && !isListed(state, name) && !isInKubernetes(state, plan, name)
 
-/** k3s admits no other machine under the name before the old Node and its password are deleted. */
+/** Whether a Node with this name may still exist. k3s reserves the name until the Node and its password are gone. */
 function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): boolean {
   if (!isKubernetes(plan.settings.distribution) || plan.datastore.clusterId === null) return false
   return !distribution.ready || distribution.nodes.some((node) => node.name === name)
 }
 
-/** The host removes the server from the datastore. Once no list there has it, it loses its vote. */
+/** Advances a server's removal. The server first leaves the datastore, and then loses its vote. */
 function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
   const { state, now } = step
   const isMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
@@ -378,7 +377,7 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // Facts from before the act may not list the server yet, although it is a member.
+  // A status report from before the removal began may omit a server that has just joined the datastore.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
@@ -397,8 +396,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
 }
 
 /**
- * Example: *a* was to go, and then *b* died. Without *b* the cluster cannot spare *a*, and while *a*'s act is
- * held nobody can replace *b*. The act ends only if *a* is healthy in all that it still does (rule 6).
+ * Whether to cancel a removal that has become unsafe. If *b* fails while *a* is being removed, the quorum needs *a*,
+ * and *a*'s disruption lock blocks the replacement of *b*. The removal is cancelled only if *a* is healthy (rule 6).
  */
 function mayStay(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal
@@ -413,11 +412,11 @@ function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   return factsOf(state, id)?.datastore?.healthy === true && listed?.voter === true && listed.healthy
 }
 
-/** Null while the others cannot do without the server. */
+/** Returns the lock number of the current server removal, or null if there is none or it is unsafe right now. */
 export const removalUnderWay = ({ membership: { removal } }: NodeState): number | null =>
   removal?.unsafeSince === null ? removal.attempt : null
 
-/** A server that answers, if possible with the newest plan. */
+/** Picks a reachable server to take over leadership, preferably one that has the newest plan. */
 export function successorOf(
   state: NodeState,
   plan: Plan,

@@ -1,10 +1,9 @@
 /**
- * How long members have been silent. Every server counts, so that neither a new leader nor a restart begins
- * anew.
+ * Counts how long each member has been unreachable. Every server keeps and saves these counters, so that they survive
+ * leader changes and restarts.
  *
- * Only time in which this server ran and had a leader counts. Say it was cut off from 12:00 to 12:05: those
- * silent before may have been alive meanwhile. These minutes do not count, and the count restarts for nodes
- * that renewed their record in them.
+ * Time counts only while this server is running and has a leader, because a member may have been alive while this
+ * server was partitioned. A member's counter restarts if the member renewed its gossip record in the meantime.
  */
 import * as z from 'zod'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
@@ -17,9 +16,9 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 interface Silence {
-  /** On this run's clock, moved forward by time that does not count. */
+  /** When the member became unreachable (monotonic clock), shifted to exclude time that was not observed. */
   readonly since: Millis
-  /** Of the member's record: a living node signs a new one every few minutes. */
+  /** The sequence number of the member's gossip record. A live node increments it every few minutes. */
   readonly seq: number
 }
 
@@ -31,13 +30,13 @@ export interface SilenceState {
 }
 
 export const keptSilenceSchema = z.object({
-  /** Wall clock, milliseconds since 1970. */
+  /** When the counters were saved, as Unix time in milliseconds. */
   at: countSchema,
   members: z.array(z.object({ id: nodeIdSchema, ms: countSchema, seq: countSchema })),
 })
 export type KeptSilence = z.infer<typeof keptSilenceSchema>
 
-/** @param wallMs wall clock at `now`. If it was set back, nobody knows how old the counts are. */
+/** Restores the saved downtime counters, unless they are too old or the wall clock (`wallMs`) was set back. */
 export function startSilence(now: Millis, kept: KeptSilence | null, wallMs: number): SilenceState {
   const awayMs = kept === null ? Number.NaN : wallMs - kept.at
   const isFresh = awayMs >= 0 && awayMs <= SILENCE_GAP_MAX_MS
@@ -61,14 +60,14 @@ export function watchSilence(step: Step, plan: Plan): void {
   if (missedMs >= SILENT_MS) leaveOut(members, missedMs + MEMBERSHIP_MS)
   silence.lookAt = after(step, MEMBERSHIP_MS)
   for (const { id } of plan.members) {
-    // Around a shutdown machines are meant to be off.
+    // Downtime does not count during a cluster shutdown, or during the startup that follows it.
     if (isAlive(state, id, now) || state.shutdown !== null) {
       members.delete(id)
       continue
     }
     const known = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
-    // A message between two checks counts, too: this node may have been frozen.
+    // Any message since the last check also resets the counter, because this node may have been frozen.
     const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
     if (isBroken) members.set(id, { since: now, seq })
   }

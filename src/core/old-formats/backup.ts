@@ -1,13 +1,13 @@
 /**
- * A backup of level 15 has its settings in the comment of its gzip stream: bytes behind the header, ended by a zero
- * (RFC 1952, 2.3.1). Whoever unpacks the stream skips them. Each function here takes that stream chunk by chunk.
+ * Reads and writes the settings in a backup of format level 15, chunk by chunk. The settings are stored in the gzip
+ * comment: zero-terminated bytes after the header (RFC 1952, 2.3.1), which decompressors skip.
  */
 
 const HEADER_BYTES = 10
 const FLAGS_AT = 3
 const HAS_COMMENT = 0x10
 
-/** For a stream as zlib makes it, without optional fields. @param comment without a zero */
+/** Inserts a comment, which must contain no zero byte, into a gzip stream that has no optional header fields. */
 export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8Array[] {
   const header: number[] = []
   return (chunk) => {
@@ -24,7 +24,7 @@ export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8
   }
 }
 
-/** Adds the comment, if there is one, to `pieces`, and passes the stream on as it is. */
+/** Collects the gzip comment, if there is one, in `pieces`, and passes the stream through unchanged. */
 export function commentReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
   let isOver = false
   let at = 0

@@ -1,6 +1,6 @@
 /**
- * 0.2.0 refuses a message with a key that it does not know. It tells that it is in recovery by a problem's code, and
- * that its datastore is damaged by a single member without a vote, which no running datastore has. @until 15
+ * Converts messages to and from the format of 0.2.0, which rejects unknown keys. That release signals a recovery boot
+ * with a problem code, and a damaged datastore with an otherwise impossible single non-voting member. @until 15
  */
 import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
 import type { Message } from '../protocol.ts'
@@ -14,7 +14,7 @@ export function fromOldMessage(message: Message): Message {
   return { ...message, facts: { ...message.facts, datastore: { ...datastore, members: [], damaged: true } } }
 }
 
-/** @param name of the sender */
+/** Converts a message to the format of 0.2.0. `name` is the sender's node name. */
 export function toOldMessage(message: Message, name: string): Message {
   const known = upToLevel(FIRST_LEVEL, `message.${message.kind}`, message)
   const isDamaged = message.kind === 'beat' && message.facts?.datastore?.damaged === true

@@ -1,6 +1,6 @@
 /**
- * Level 15 keeps two facts in the reason of a command, and so only for as long as the history does: the mark of a
- * factory reset, and the version that new settings bring.
+ * Reads plans of format level 15. That level stores the factory reset marker and the target version of a settings
+ * change in a command's reason text, so both are lost when the entry drops out of the history.
  */
 import type { NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../base/levels.ts'
@@ -15,7 +15,7 @@ export const markInReason = (why: string | null | undefined): string | undefined
 
 const read = new WeakMap<Plan, Plan>()
 
-/** The plan with each fact in its own field. It has another hash: read it, or raise the level with it. */
+/** Converts a level 15 plan to the current fields. The hash changes, so use it only to read or raise the level. */
 export function fromOldPlan(plan: Plan): Plan {
   if (levelOf(plan) > FIRST_LEVEL) return plan
   const known = read.get(plan) ?? withFields(plan)

@@ -1,11 +1,11 @@
 /**
- * Level 15 has no fields for three settings, and keeps them in others:
+ * Converts settings to and from format level 15, which stores three settings inside other fields:
  *
  *     failoverAfterMs   the servers' variable MUSTER_FAILOVER_AFTER_MS
  *     etcdHeartbeatMs   the servers' variable MUSTER_ETCD_HEARTBEAT; with plain etcd the operator `etcd-heartbeat:500`
  *     readers           operators with `reader:` in front
  *
- * Only this folder knows such places. At level 15 a plan must come out byte for byte as 0.2.0 computes it.
+ * Only this folder knows these encodings. A level 15 plan must be byte-identical to the plan that 0.2.0 computes.
  */
 import { type NodeId, nodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
@@ -17,10 +17,10 @@ const FAILOVER = 'MUSTER_FAILOVER_AFTER_MS'
 const HEARTBEAT = 'MUSTER_ETCD_HEARTBEAT'
 const HEARTBEAT_WORD = 'etcd-heartbeat:'
 
-/** People must not set these. */
+/** The environment variables in which format level 15 stores settings. Users must not set them. */
 export const OLD_VARIABLES: readonly string[] = [FAILOVER, HEARTBEAT]
 
-/** All settings, or those that a command changes. */
+/** Either the complete cluster settings, or the subset that a command changes. */
 interface SomeSettings {
   readonly k3s?: KubernetesSettings | null | undefined
   readonly operators?: readonly NodeId[] | undefined
@@ -28,7 +28,7 @@ interface SomeSettings {
 
 // --- reading -------------------------------------------------------------------------------------------
 
-/** Moves each setting into its own field. Settings of a later level stay as they are. */
+/** Moves settings from their level 15 encodings into their own fields. Newer settings are left unchanged. */
 export function fromOldSettings<T extends SomeSettings>(settings: T): T {
   const { k3s, operators } = settings
   const failoverAfterMs = k3s == null ? undefined : failoverIn(k3s)
@@ -48,7 +48,7 @@ export function fromOldKubernetes(k3s: KubernetesSettings): KubernetesSettings {
   return etcdHeartbeatMs === undefined ? plain : { ...plain, etcdHeartbeatMs }
 }
 
-/** A command of 0.2.0 or of a script names operators and readers in one list, so that list replaces both. */
+/** Converts a settings change from 0.2.0 or a script. Its `operators` list replaces both operators and readers. */
 export const fromOldChange = <T extends SomeSettings>(changed: T): T =>
   fromOldSettings(changed.operators === undefined ? changed : { readers: null, ...changed })
 
@@ -64,11 +64,11 @@ const isHeartbeatWord = (word: string): boolean => word.startsWith(HEARTBEAT_WOR
 
 // --- writing -------------------------------------------------------------------------------------------
 
-/** People's settings for a genesis, a cluster or a client of that level. What has no place there is left out. */
+/** Converts settings to the given format level, and omits those that the level cannot represent. */
 export const settingsAt = (level: number, settings: ClusterSettings): ClusterSettings =>
   upToLevel(level, 'settings', level > FIRST_LEVEL ? settings : toOldSettings(settings))
 
-/** Keeps the settings that have no old place, also `failoverAfterMs` if k3s' settings have no room for it. */
+/** Applies the level 15 encodings. Other settings keep their field, as does `failoverAfterMs` if `env` is full. */
 export function toOldSettings({ readers, ...settings }: ClusterSettings): ClusterSettings {
   const operators = writtenKeys({ ...settings, readers })
   const { failoverAfterMs, ...others } = settings
@@ -77,7 +77,7 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
   return { ...(kubernetesSettingsSchema.safeParse(k3s).success ? { ...others, k3s } : settings), operators }
 }
 
-/** `failover_after` changes without a rollout, so the plan takes it from a command before it compares the rest. */
+/** Copies the level 15 `failover_after` variable from `source`, so that changing it does not trigger a rollout. */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
   failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))
 
@@ -89,7 +89,7 @@ export function withOldHeartbeat(settings: ClusterSettings, ms: number | undefin
   return { ...settings, operators: [...operators.filter((each) => !isHeartbeatWord(each)), ...word] }
 }
 
-/** Nothing reads the heartbeat's variable, but 0.2.0 started servers with it, and another environment restarts them. */
+/** Returns the k3s environment. It keeps the unused heartbeat variable of 0.2.0 to avoid restarting servers. */
 export const environmentOf = (k3s: KubernetesSettings, role: 'server' | 'agent'): Record<string, string> =>
   withVariable(k3s, HEARTBEAT, k3s.etcdHeartbeatMs)[role].env
 

@@ -1,22 +1,21 @@
 /**
- * The shared address: one address of the LAN that one server at a time holds, by a lease of a majority of the
- * voters. It needs neither a leader nor Kubernetes, and outlives both.
+ * Assigns the shared address, a virtual IP on the LAN, to one server at a time. A majority of the voters grants a
+ * lease, which works without a leader and without Kubernetes.
  *
- * A voter that grants it promises it to nobody else for ADDRESS_PROMISE_MS from when the request arrived. The
- * server holds it for ADDRESS_LEASE_MS from when it sent the requests that a majority granted.
+ * A voter that grants a request reserves the address ("promise") for ADDRESS_PROMISE_MS from the request's arrival. The
+ * server holds the lease for ADDRESS_LEASE_MS from when it sent the requests that a majority granted.
  *
- * **Why two never hold it at a time.** Two majorities share a voter. When that grants the second request, the
- * first lease, which is a second shorter and began earlier, is over, as long as no clock runs a fifth faster
- * than another.
- * - A voter that restarts has forgotten its promises, and grants no new lease for ADDRESS_PROMISE_MS.
- * - Voters may change: {a} grants itself the address, then b and c become voters, and {b, c} is a majority.
- *   So only voters that know the same voters as the sender grant its request, and for ADDRESS_PROMISE_MS
- *   after a change they grant only renewals.
- * - The kernel drops the address when the lease is over, even if the daemon is frozen or dead (host/shared-address).
- * - A machine that slept, kernel included, wakes with the address, and notices within about a second.
- *   Meanwhile the neighbours send to the newer holder, which announced itself last.
+ * **Why leases never overlap.** Any two majorities share a voter. That voter grants a second server only after its
+ * promise expires. The first lease began earlier and is one second shorter, so it has expired too, provided that no
+ * clock runs 20% faster than another.
+ * - A restarted voter has forgotten its promises, so it grants no new lease for ADDRESS_PROMISE_MS.
+ * - Majorities of different voter sets need not overlap, such as {a} and {b, c} after b and c are added. A voter
+ *   therefore requires the sender to have the same set, and grants only renewals for ADDRESS_PROMISE_MS after a change.
+ * - The kernel removes the address when the lease expires, even if the daemon is frozen or dead.
+ * - A suspended machine resumes with the address, and drops it within about a second. Meanwhile its neighbours send to
+ *   the new lease holder, which announced the address last.
  *
- * To hand over, the holder drops the address, hears from its host that it is gone, then tells the voters.
+ * To hand over, the lease holder removes the address, waits for the host to confirm, and then notifies the voters.
  */
 
 import { sameItems } from '../base/codec.ts'
@@ -38,9 +37,9 @@ import type { NodeState } from '../state.ts'
 const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
   voteOutcome(jointConfigOf(state), ids) === 'won'
 
-/** The higher, the sooner a server gets the address. */
+/** The lowest fitness, for a server that is going down. Fitter servers get the shared address first. */
 const GOES_DOWN = 0
-/** Better than nobody: apps may answer although this server's Kubernetes does not. */
+/** The fitness of a server whose Kubernetes is unhealthy. It is a last resort, since apps may still respond. */
 const IS_UP = 1
 const IS_WELL = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
@@ -51,7 +50,7 @@ interface AddressPromise {
   readonly run: string
   readonly asked: number
   readonly fitness: Fitness
-  /** Since when the holder is of this fitness. */
+  /** Since when the requesting server has reported this fitness. */
   readonly since: Millis
 }
 
@@ -60,27 +59,27 @@ export interface AddressState {
   promise: AddressPromise | null
   voters: readonly string[]
   votersSince: Millis
-  /** By when this node sent the request. */
+  /** For each voter, the time when this node sent the latest request that the voter granted. */
   readonly granted: Map<NodeId, Millis>
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
-  /** When this node last asked, and as how fit. Answers to requests of `void` or before no longer count. */
+  /** When this node last requested the lease. Answers to requests sent at or before `void` are ignored. */
   askedAt: Millis
   askedAs: Fitness
   void: Millis
-  /** Asks no sooner, unless it renews. */
+  /** The earliest time for the next lease request. Renewals are exempt. */
   askAt: Millis
-  /** The order that takes the address from the host. */
+  /** The number of the pending host order that removes the address, or null if none is pending. */
   dropping: number | null
-  /** When the distribution here last worked. */
+  /** When Kubernetes or etcd on this machine was last healthy. */
   wellAt: Millis | null
-  /** The daemon is about to end. */
+  /** Whether the daemon is stopping. */
   leaves: boolean
   /** Wall clock minus monotonic clock at the last request (`hasSlept`). */
   wallOffsetMs: number
-  /** Last known holder; null once it gave the address back. */
+  /** The last known lease holder, or null once that server has released the address. */
   holder: { readonly id: NodeId; readonly at: Millis } | null
-  /** When a server of this cluster last held the address of the newest order. */
+  /** When any server of this cluster last held the currently configured address. */
   heldAt: Millis | null
   order: AddressOrder
 }
@@ -106,7 +105,7 @@ export const startAddress = (now: Millis): AddressState => ({
   order: { number: 0, address: null, hold: 'as-is', isNew: true },
 })
 
-/** As far as this node knows. */
+/** Returns the server that holds the shared address, as far as this node knows. */
 export function addressHolder(state: NodeState, now: Millis): NodeId | null {
   const { holder, facts } = state.address
   if (facts?.isSet === true) return state.id
@@ -140,10 +139,10 @@ function mayHold(state: NodeState): boolean {
   return mayVote(state) && facts?.canHold === true && facts.address === planOf(state)?.settings.address
 }
 
-/** Acts that take down Kubernetes or the whole machine. */
+/** The kinds of disruption lock under which Kubernetes or the whole machine goes down. */
 const TAKES_DOWN: ReadonlySet<string> = new Set(['upgrade', 'reboot', 'run'])
 
-/** A command's permit ends when the command begins. It may restart k3s or reboot at any time after that. */
+/** Whether this server may go down at any moment, because it has permits or its guarded command has started. */
 function isGoingDown(state: NodeState): boolean {
   const [plan, act] = [planOf(state), ownLock(state)]
   if (plan === null || act === null || !TAKES_DOWN.has(act.kind)) return false
@@ -155,7 +154,7 @@ function fitnessOf(state: NodeState, now: Millis): Fitness {
   const { leaves, wellAt, heldUntil } = state.address
   if (leaves || isGoingDown(state)) return GOES_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return IS_UP
-  // One late answer of the API server moves nothing.
+  // The lease holder gets a grace period, so that one slow API server response does not move the address.
   const patience = heldUntil === null ? 0 : ADDRESS_LEASE_MS
   return wellAt !== null && now <= wellAt + patience ? IS_WELL : IS_UP
 }
@@ -177,15 +176,15 @@ const votersTag = ({ crypto, state }: Step): string =>
 
 const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 
-// --- asking ----------------------------------------------------------------------------------------------
+// --- requesting the lease --------------------------------------------------------------------------------
 
-/** Servers ask in turn, so that usually one asks at a time. */
+/** The delay between the lease requests of successive servers, so that they rarely compete. */
 const TURN_MS = 200
-/** Between the voters' promises to the last holder. */
+/** A margin that allows for the voters' reservations expiring at slightly different times. */
 const SPREAD_MS = 50
-/** Plus as much jitter. */
+/** The delay before retrying a failed lease request. Up to the same amount of jitter is added. */
 const RETRY_MS = 300
-/** Head start of a fitter server. */
+/** The head start that a healthier server gets when it requests the lease. */
 const FITTER_MS = 2_000
 
 function nextAskAt(state: NodeState, now: Millis): Millis {
@@ -209,9 +208,9 @@ function ask(step: Step): void {
   const { state, now } = step
   const own = state.address
   if (own.heldUntil === null) {
-    // Two that asked at once may each have some promises.
+    // Two servers that asked at the same time may have split the vote. Release the partial grants and retry.
     if (own.granted.size > 0) {
-      // An earlier run of the daemon may have left the address on the card.
+      // A previous daemon process may have left the address on the network interface.
       if (own.order.hold === 'as-is') drop(step, 'too few servers answer')
       else release(step)
       own.askAt = after(step, RETRY_MS + jitter(state, RETRY_MS))
@@ -239,7 +238,7 @@ function ask(step: Step): void {
 export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf<'address.answer'>): void {
   const own = step.state.address
   const { run, asked, answer } = message
-  // Answers that waited for a frozen process renew no lease that is over.
+  // Check for expiry first, so that answers queued while the process was frozen cannot renew an expired lease.
   expire(step)
   if (run !== runOf(step.state) || asked <= own.void || asked > own.askedAt || own.dropping !== null) return
   if (answer === 'granted') own.granted.set(from, millis(Math.max(asked, own.granted.get(from) ?? 0)))
@@ -264,12 +263,12 @@ function takeAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer'
     const others = votersOf(state).filter((id) => !own.taken.has(id))
     if (isMajority(state, new Set(others))) return
     if (own.heldUntil !== null) drop(step, 'another server has it')
-    // These promises are of no use here, but may be to who is ahead.
+    // This server cannot win a majority. Release its grants now, so that another server can get them.
     else if (own.granted.size > 0) own.askAt = now
   }
 }
 
-// --- granting --------------------------------------------------------------------------------------------
+// --- granting the lease ----------------------------------------------------------------------------------
 
 export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'address.ask'>): void {
   const { state, now } = step
@@ -286,7 +285,7 @@ export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'a
   if (own.heldUntil !== null && isFitter && mayGrant(step, message)) drop(step, 'a fitter server wants it')
 }
 
-/** If the address is promised to nobody else. */
+/** Whether this voter may grant a lease request, provided that the address is not reserved for another server. */
 const mayGrant = (step: Step, { voters, holds }: MessageOf<'address.ask'>): boolean =>
   mayVote(step.state) &&
   voters === votersTag(step) &&
@@ -313,14 +312,14 @@ function answerTo(
   return 'granted'
 }
 
-/** This server can take back its promise to itself until it has the lease. */
+/** Whether to withdraw this server's vote for itself in favour of a better server, before it has the lease. */
 function givesWay({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
   const { promise, heldUntil, dropping, askedAs } = address
   const isBefore = fitness === askedAs ? from < id : fitness > askedAs
   return promise?.to === id && heldUntil === null && dropping === null && isBefore
 }
 
-// --- letting go ------------------------------------------------------------------------------------------
+// --- releasing the lease ---------------------------------------------------------------------------------
 
 function drop(step: Step, why: string): void {
   const own = step.state.address
@@ -329,7 +328,7 @@ function drop(step: Step, why: string): void {
   own.dropping = own.order.number + 1
 }
 
-/** This node does not have the address: no voter needs to keep it. */
+/** Tells the voters to cancel their reservations for this node. The address must already be removed locally. */
 function release(step: Step): void {
   const { state } = step
   const own = state.address
@@ -352,7 +351,7 @@ export function handleAddressRelease(
 ): void {
   const own = state.address
   const { promise } = own
-  // A late release takes back no newer promise.
+  // A delayed release message must not cancel a newer reservation.
   if (promise?.to !== from || promise.run !== run || promise.asked > asked || now >= promise.until) return
   own.promise = { ...promise, until: now }
   if (own.holder?.id === from) own.holder = null
@@ -365,19 +364,19 @@ function expire(step: Step): void {
     drop(step, 'the lease is over')
 }
 
-/** The monotonic clock stands still while a machine sleeps. */
+/** Detects by the wall clock that the lease expired during a suspend, which stops the monotonic clock. */
 const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
-/** For so long after a server held the address, whoever answers for it may be one of the cluster's own. */
+/** For this long after a server held the address, a machine that answers for it may still be that server. */
 const LATELY_MS = 60_000
 
-/** The host hears of each renewal, or the kernel drops the address. */
+/** Sends the lease state to the host. Every renewal must be sent, or the kernel removes the address. */
 function giveOrder(step: Step, address: string | null): void {
   const { state, now } = step
   const own = state.address
   const { order } = own
-  // A lone server keeps the address while its daemon restarts.
+  // With a single server the address never expires, so it survives a restart of the daemon.
   const isAlone = votersOf(state).length === 1
   const held = own.heldUntil === null ? null : { until: isAlone ? NEVER : own.heldUntil }
   const isFresh =

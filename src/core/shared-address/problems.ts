@@ -1,3 +1,4 @@
+/** Reports problems with the cluster's shared address (virtual IP). */
 import type { Millis } from '../base/ids.ts'
 import { ipv4ToNumber } from '../base/ipv4.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -14,9 +15,9 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   return [...(facts?.problems ?? []), ...(facts?.isLeased === true ? betweenLeases(state, address, now) : [])]
 }
 
-/** A DHCP server's range is unknown, but what lies between two of its addresses is in it. */
+/** Warns if the shared address lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
 function betweenLeases(state: NodeState, address: string, now: Millis): HostProblem[] {
-  // NaN for IPv6, where nobody counts through a range.
+  // An IPv6 address gives NaN and skips the check, since IPv6 addresses are not assigned sequentially.
   const wanted = ipv4ToNumber(address)
   const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
   const below = given.filter((other) => ipv4ToNumber(other) < wanted)
@@ -33,7 +34,7 @@ function betweenLeases(state: NodeState, address: string, now: Millis): HostProb
   ]
 }
 
-/** Addresses of one network: a /24 has no more. */
+/** Two addresses are assumed to be in the same DHCP pool only if they are at most a /24 apart. */
 const RANGE_MAX = 256
 
 const nearest = (given: readonly string[], wanted: number): string | undefined =>

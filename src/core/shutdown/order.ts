@@ -1,23 +1,23 @@
 /**
- * The order to power the cluster off (rule 15), and what a machine remembers of it. It is no entry of the plan: a
- * UPS does not wait for a quorum, and a plan would outlive the power. Each server that has it tells all members.
+ * Defines the order to power off the cluster (rule 15), and each machine's record of it. Servers send the order to all
+ * members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan survives the reboot.
  *
  *     none ─▶ going ══boot══▶ returning ─▶ over
  *               └──it stays on──▶┘
  *
- * Times are a machine's uptime in milliseconds. An order names the receiver's boot, and its end by the receiver's
- * uptime, so it means nothing to a later boot, or to a machine that was frozen meanwhile.
+ * Times are uptimes in milliseconds. An order carries the receiver's boot ID and a deadline in the receiver's uptime,
+ * so it has no effect after a reboot, or on a machine that was frozen past the deadline.
  */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 
 export const SHUTDOWN_MIN_MS = 10_000
 export const SHUTDOWN_MAX_MS = 3_600_000
-/** A machine that is still on this long after the end stays on. */
+/** A machine that is still running this long after the shutdown deadline abandons the shutdown. */
 export const OVERDUE_MS = 60_000
-/** For somebody who walks from machine to machine, and for slow firmware. */
+/** How long to wait for all machines after a shutdown. This allows for manual power-on and slow firmware. */
 export const RETURN_MS = 10 * 60_000
-/** Each server's UPS client may give an order of its own. */
+/** How many shutdown requests can be merged. Each server's UPS client may send its own request. */
 const IDS_MAX = 16
 
 export const stageSchema = z.enum(['announce', 'apps', 'agents', 'backup', 'servers', 'off'])
@@ -28,7 +28,7 @@ export const hasReached = (stage: ShutdownStage, wanted: ShutdownStage): boolean
 
 export const WARNING_MAX = 300
 const warningSchema = z.string().max(WARNING_MAX).nullable()
-/** What came of these two stages, for people. */
+/** Warnings for the operator from stopping the apps and from taking the final backup. */
 export const warningsSchema = z.object({ apps: warningSchema, backup: warningSchema })
 
 export const timeoutSchema = z.number().int().min(SHUTDOWN_MIN_MS).max(SHUTDOWN_MAX_MS)
@@ -46,16 +46,16 @@ export const shutdownOrderSchema = z.object({
 export type ShutdownOrder = Inferred<typeof shutdownOrderSchema>
 
 export const shutdownRecordSchema = shutdownOrderSchema.extend({
-  /** While `returning`, `until` is when the wait for the others ends. */
+  /** The shutdown's phase. In `returning`, `until` is the deadline for the other machines to come back. */
   phase: z.enum(['going', 'returning', 'over']),
-  /** IDs of the members that were on. */
+  /** The IDs of the members that were running when the shutdown began. */
   expected: z.array(z.string()),
   /** Why this machine did not power off. */
   failure: z.string().nullable(),
 })
 export type ShutdownRecord = Inferred<typeof shutdownRecordSchema>
 
-/** While a node has one, it replaces, gives up and changes no machine, and sends no events. */
+/** The active shutdown phase. Unless it is null, the node pauses replacements, failover, changes and events. */
 export type ShutdownHold = 'going' | 'returning' | null
 
 export const holdOf = (record: ShutdownRecord | null): ShutdownHold =>
@@ -66,7 +66,7 @@ export interface Uptime {
   readonly now: number
 }
 
-/** @param alive IDs of the members that are on */
+/** Merges a shutdown order into this machine's record. `alive` lists the IDs of the running members. */
 export function takeOrder(
   record: ShutdownRecord | null,
   order: ShutdownOrder,
@@ -74,12 +74,12 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // A server powers off only after it has made sure itself that the others know.
+  // Never adopt the `off` stage from a peer. Each server first makes sure that the others have the order.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
-  // Each passing on takes a little off the end, so only another order may bring it forward.
+  // Forwarding shortens the deadline slightly each time, so only a new shutdown request may bring it forward.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
   return {
     ...record,
@@ -94,11 +94,11 @@ export function takeOrder(
   }
 }
 
-/** What boots and the passing of time make of a record. */
+/** Advances a shutdown record after a reboot or an expired deadline. */
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
   if (record.boot !== boot) {
-    // A machine that rebooted before it could power off takes the same order again.
+    // A machine that rebooted before it could power off accepts the same shutdown order again.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }
