@@ -6,7 +6,7 @@ export const addressMutants: readonly Mutant[] = [
     plays: 'address',
     name: 'address: a voter promises it to two',
     file: 'shared-address/lease.ts',
-    from: "    if (!givesWay(state, from, request) || !mayGrant(step, request)) return 'taken'\n",
+    from: "    if (!yieldsTo(state, from, request) || !mayGrant(step, request)) return 'taken'\n",
     to: '',
   },
   {

@@ -52,8 +52,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'founding: acceptors check nothing',
     file: 'bootstrap/bootstrap.ts',
-    from: '        : proposalError(step, proposal)\n    if (wrong',
-    to: '        : null\n    if (wrong',
+    from: '        : proposalError(step, proposal)\n    if (error',
+    to: '        : null\n    if (error',
   },
   {
     name: 'founding: acceptors check nothing and candidates ignore what was accepted',
@@ -179,8 +179,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'replication: a leader of an old term is followed',
     file: 'consensus/terms.ts',
-    from: '  if (said < own) {\n',
-    to: "  if (message.kind !== 'poll' && message.kind !== 'poll.answer') return true\n  if (said < own) {\n",
+    from: '  if (claimed < own) {\n',
+    to: "  if (message.kind !== 'poll' && message.kind !== 'poll.answer') return true\n  if (claimed < own) {\n",
     also: { from: 'return message.term >= leaderTerm &&', to: 'return' },
   },
   {
@@ -204,7 +204,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'replication: a vote counts for any term',
     file: 'consensus/terms.ts',
-    from: 'message.granted) return said === own',
+    from: 'message.granted) return claimed === own',
     to: 'message.granted) return true',
   },
   {
@@ -284,7 +284,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'distribution: who waits for a person keeps its turn as one that works',
     file: 'consensus/heartbeats.ts',
-    from: 'isAlive(state, id, now) && !isIdle(state, id)',
+    from: 'isAlive(state, id, now) && !hasStaleFacts(state, id)',
     to: 'isAlive(state, id, now)',
   },
   {
@@ -308,7 +308,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'certified: what is left of an entry is not issued again',
     file: 'consensus/replication.ts',
-    from: '  if (voting.accepted === null && (leadership.queue.length === 0 || isWaiting(step, leadership))) return\n',
+    from: '  if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return\n',
     to: '  if (leadership.queue.length === 0) return\n',
     also: {
       from: '  if (causes.length === 0) return\n',
@@ -336,8 +336,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'recall: silence never permits',
     file: 'consensus/recall.ts',
-    from: 'isTold || now >= recall.until || state.blocked !== null',
-    to: 'isTold || state.blocked !== null',
+    from: 'isComplete || now >= recall.until || state.blocked !== null',
+    to: 'isComplete || state.blocked !== null',
   },
   {
     name: 'distribution: two datastores may be done',

@@ -73,8 +73,8 @@ export const shutdownMutants: readonly Mutant[] = [
     to: '',
     also: {
       file: 'membership/server-replacement.ts',
-      from: 'if (state.shutdown === null) keepServers',
-      to: 'keepServers',
+      from: 'if (state.shutdown === null) reconcileServers',
+      to: 'reconcileServers',
     },
   },
   {

@@ -45,9 +45,9 @@ import type { NodeState } from './state.ts'
 import { doneText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
 
-type Given = Extract<Event, { kind: 'command' }>
+type CommandEvent = Extract<Event, { kind: 'command' }>
 
-interface Waiting {
+interface PendingCommand {
   readonly request: string
   readonly ordered: OrderedCommand
   readonly until: Millis
@@ -59,7 +59,7 @@ interface Waiting {
 export interface CommandState {
   /** The number of commands received since the daemon started. It makes command IDs unique. */
   given: number
-  readonly waiting: Map<Digest, Waiting>
+  readonly waiting: Map<Digest, PendingCommand>
   /** The round-robin index of the server that an agent asks while it knows no leader. */
   askNext: number
 }
@@ -77,13 +77,13 @@ export const startCommands = (): CommandState => ({
 
 // --- on the node that receives the command ----------------------------------------------------------------
 
-export function takeCommand(step: Step, given: Given): void {
+export function takeCommand(step: Step, given: CommandEvent): void {
   const refused = sendCommand(step, given)
   if (refused !== null) answerHere(step, given.request, refused)
 }
 
 /** Queues a command for the leader. Returns the rejection, or null if the command was queued. */
-function sendCommand(step: Step, given: Given): CommandAnswer | null {
+function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   const { state } = step
   const { commands } = state
   const { operator } = given
@@ -99,18 +99,18 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
   const command = operator === null ? resolveHostNames(state, certified.plan, given.command) : given.command
   const index = operator?.index ?? given.once?.index ?? certified.index
   commands.given += 1
-  const number = numberOf(state, certified.plan, given, index)
+  const number = idStatement(state, certified.plan, given, index)
   const ordered: OrderedCommand = {
     id: step.crypto.hash(number),
     command,
     origin: state.id,
     index,
     who: redactedText(given.who).slice(0, 64),
-    why: whyOf(command, given.why === null ? null : redactedText(given.why)),
+    why: historyReason(command, given.why === null ? null : redactedText(given.why)),
     operator,
   }
-  const unlawful = authorityError(step.crypto, certified.plan, ordered)
-  if (unlawful !== null) return no(unlawful.message, unlawful.hint)
+  const unauthorized = authorityError(step.crypto, certified.plan, ordered)
+  if (unauthorized !== null) return no(unauthorized.message, unauthorized.hint)
   const tooNew = levelError(state, certified.plan, command)
   if (tooNew !== null) return tooNew
   if (commands.waiting.has(ordered.id))
@@ -133,22 +133,27 @@ const COMMAND_SHOWN = 160
 const shortened = (text: string): string =>
   text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
 
-function whyOf(command: Command, why: string | null): string | null {
+function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
   // The CLI may already have listed the changed configuration keys in the reason.
-  const isSaid = why?.startsWith('changed: ') === true
-  const unsaid = isSaid ? [] : changed.filter((key) => why?.includes(key) !== true)
+  const isListed = why?.startsWith('changed: ') === true
+  const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
   const manifest = command.verb === 'manifest' ? `${command.file ? 'set' : 'removed'} ${command.name}` : []
-  const said = [unsaid.length === 0 ? [] : `changed: ${unsaid.join(', ')}`, run, manifest, why ?? []].flat()
-  return said.length === 0 ? null : said.join('; ').slice(0, 256)
+  const content = [
+    unlisted.length === 0 ? [] : `changed: ${unlisted.join(', ')}`,
+    run,
+    manifest,
+    why ?? [],
+  ].flat()
+  return content.length === 0 ? null : content.join('; ').slice(0, 256)
 }
 
 /** Returns the data that is hashed into a command's ID. An idempotency key gives the same ID on every node. */
-function numberOf(
+function idStatement(
   { id, session, commands }: NodeState,
   { era }: Plan,
-  { command, operator, once }: Given,
+  { command, operator, once }: CommandEvent,
   index: number,
 ): Statement {
   if (operator !== null) return commandStatement(era, command, index)
@@ -159,13 +164,13 @@ function numberOf(
 export function tickCommands(step: Step): void {
   const { state, now } = step
   for (const [id, waiting] of state.commands.waiting) {
-    if (now >= waiting.until) giveUp(step, id, waiting)
+    if (now >= waiting.until) timeOut(step, id, waiting)
     else forwardToLeader(step, waiting)
   }
   if (state.proposals.size > 0) answerProposals(step)
 }
 
-function forwardToLeader(step: Step, waiting: Waiting): void {
+function forwardToLeader(step: Step, waiting: PendingCommand): void {
   const { state, now } = step
   const { leader, role } = state.replication
   const isNewLeader = leader !== null && leader !== waiting.asked
@@ -181,7 +186,7 @@ function forwardToLeader(step: Step, waiting: Waiting): void {
   else send(step, to, { kind: 'command', era, ordered: waiting.ordered })
 }
 
-function giveUp(step: Step, id: Digest, waiting: Waiting): void {
+function timeOut(step: Step, id: Digest, waiting: PendingCommand): void {
   step.state.commands.waiting.delete(id)
   answerHere(step, waiting.request, waiting.asked === null ? NO_LEADER : LEADER_TIMEOUT)
 }
@@ -197,8 +202,8 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
   answerHere(step, waiting.request, { ok, message: text, hint, later })
 }
 
-function answerHere(step: Step, request: string, said: CommandAnswer): void {
-  step.effects.push({ kind: 'answer', request, ...said })
+function answerHere(step: Step, request: string, content: CommandAnswer): void {
+  step.effects.push({ kind: 'answer', request, ...content })
 }
 
 // --- the leader ------------------------------------------------------------------------------------------
@@ -254,24 +259,24 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
   if (isTooEarly(step, plan, ordered.command)) return
   // Do not raise the format level while a change is pending, because that change may admit an older release.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
-  const meant = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
-  if ('ok' in meant) {
-    answer(step, to, ordered.id, meant)
+  const resolved = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
+  if ('ok' in resolved) {
+    answer(step, to, ordered.id, resolved)
     return
   }
-  const untimely = timingError(step, plan, ordered.command, meant.targets)
+  const untimely = liveStateError(step, plan, ordered.command, resolved.targets)
   if (untimely !== null) {
     answer(step, to, ordered.id, untimely)
     return
   }
-  const [first] = meant.targets
+  const [first] = resolved.targets
   const member = first === undefined ? undefined : memberOf(plan, first)
   const sealed =
     ordered.command.verb === 'promote' && member !== undefined ? sealServerSecret(step, plan, member) : null
   const [before = null] = ordered.command.verb === 'upgrade' ? servingVersions(step, plan) : []
   const rotated = ordered.command.verb === 'rotate' ? (rotatedSecrets(step, plan) ?? []) : []
   const atOnce = ordered.command.verb === 'config' ? ({ manifestsAtOnce: true } as const) : {}
-  const what: CommandCause = { kind: 'command', ordered, ...meant, sealed, rotated, before, ...atOnce }
+  const what: CommandCause = { kind: 'command', ordered, ...resolved, sealed, rotated, before, ...atOnce }
   const refused = refusalNow(step, plan, what, index + 1)
   if (refused !== null) {
     answer(step, to, ordered.id, refused)
@@ -285,7 +290,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     return
   }
   const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''
-  const done = `${doneText(plan, ordered.command, meant)}${far}`
+  const done = `${doneText(plan, ordered.command, resolved)}${far}`
   proposals.set(ordered.id, { what, done, to, term: state.replication.leaderTerm })
   propose(step, what)
 }
@@ -322,17 +327,17 @@ function answerProposals(step: Step): void {
   }
 }
 
-function answer(step: Step, to: NodeId, id: Digest, said: CommandAnswer): void {
+function answer(step: Step, to: NodeId, id: Digest, content: CommandAnswer): void {
   const { state } = step
   if (to !== state.id) {
     const era = planOf(state)?.era
-    if (era !== undefined) send(step, to, { kind: 'command.answer', era, id, ...said })
+    if (era !== undefined) send(step, to, { kind: 'command.answer', era, id, ...content })
     return
   }
   const waiting = state.commands.waiting.get(id)
   if (waiting === undefined) return
   state.commands.waiting.delete(id)
-  answerHere(step, waiting.request, said)
+  answerHere(step, waiting.request, content)
 }
 
 /** Whether the command needs member status that a new leader has not received yet. The sender retries. */
@@ -342,7 +347,13 @@ const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolea
 
 // --- checks against the live cluster state -----------------------------------------------------------------
 
-const OF_SERVERS: ReadonlySet<Command['verb']> = new Set(['remove', 'revoke', 'replace', 'demote', 'promote'])
+const ROLE_COMMANDS: ReadonlySet<Command['verb']> = new Set([
+  'remove',
+  'revoke',
+  'replace',
+  'demote',
+  'promote',
+])
 
 /** Servers are never renamed, so an agent must get its final name before it is promoted. */
 function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
@@ -360,7 +371,7 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
 }
 
 /** Validates a command against state that is not in the plan, such as which nodes are alive and healthy. */
-function timingError(
+function liveStateError(
   step: Step,
   plan: Plan,
   command: Command,
@@ -388,7 +399,8 @@ function timingError(
   if (command.verb === 'rotate') return rotationError(step, plan)
   if (command.verb === 'raise') return raiseError(step, plan, command.level)
   if (id === undefined) return null
-  const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
+  const isOfServers =
+    ROLE_COMMANDS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
@@ -402,19 +414,19 @@ function timingError(
     case 'demote':
     case 'replace': {
       const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
-      const fault = isCounted(plan, id) && !isUnderWay ? removalError(state, plan, id, now) : null
-      return fault === null
+      const error = isCounted(plan, id) && !isUnderWay ? removalError(state, plan, id, now) : null
+      return error === null
         ? null
         : no(
-            `${nameOf(plan, id)} cannot be taken out of service now: ${fault}`,
+            `${nameOf(plan, id)} cannot be taken out of service now: ${error}`,
             'bring the other servers back first, then repeat the command',
-            fault === LEARNER_PENDING || plan.act !== null,
+            error === LEARNER_PENDING || plan.act !== null,
           )
     }
     case 'promote': {
-      const fault = promotionError(state, plan, now)
-      if (fault !== null)
-        return no(`no node can be promoted now: ${fault}`, 'wait, or fix that first', plan.act !== null)
+      const error = promotionError(state, plan, now)
+      if (error !== null)
+        return no(`no node can be promoted now: ${error}`, 'wait, or fix that first', plan.act !== null)
       if (recordOf(state, id)?.claim.serverPreference === 'never')
         return no(
           `${nameOf(plan, id)} is configured never to be a server`,
@@ -462,8 +474,8 @@ function guardedCommandErrorNow(
   command: Extract<Command, { verb: 'act-run' }>,
   node: NodeId,
 ): CommandAnswer | null {
-  const fault = commandLockError(step, plan, command, node)
-  return fault === null ? null : no(fault.fault, fault.hint, fault.later)
+  const error = commandLockError(step, plan, command, node)
+  return error === null ? null : no(error.fault, error.hint, error.later)
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {

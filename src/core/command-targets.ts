@@ -16,7 +16,7 @@ export interface CommandTargets {
   records: SignedRecord[]
 }
 
-const wordsOf = (command: Command): string[] => {
+const nodeArguments = (command: Command): string[] => {
   switch (command.verb) {
     case 'approve':
     case 'revoke':
@@ -47,9 +47,11 @@ const wordsOf = (command: Command): string[] => {
 export function resolveHostNames(state: NodeState, plan: Plan, command: Command): Command {
   const idFor = (word: string): string => {
     if (candidates(state, plan, word).length > 0) return word
-    const found = [byHostName(state, plan, word), byEnd(state, plan, word)].find(({ length }) => length > 0)
+    const found = [byHostName(state, plan, word), byIdSuffix(state, plan, word)].find(
+      ({ length }) => length > 0,
+    )
     // `revoke` also accepts former members, because a removed machine may later turn out to be stolen.
-    const left = command.verb === 'revoke' ? formerly(plan, word) : []
+    const left = command.verb === 'revoke' ? formerMembers(plan, word) : []
     const [id, ...others] = found ?? left
     return id === undefined || others.length > 0 ? word : id
   }
@@ -65,18 +67,18 @@ const byHostName = (state: NodeState, plan: Plan, word: string): NodeId[] =>
     .filter((id) => state.gossip.records.get(id)?.signed.record.claim.name === word)
 
 /** The minimum length of a node ID suffix. The abbreviated IDs in status and history output are longer. */
-const END_MIN = 6
+const ID_SUFFIX_MIN = 6
 
 /** Finds nodes by ID suffix. Accepts the leading `…` that status and history print. */
-function byEnd(state: NodeState, plan: Plan, word: string): NodeId[] {
+function byIdSuffix(state: NodeState, plan: Plan, word: string): NodeId[] {
   const end = word.startsWith('…') ? word.slice(1) : word
   const ids = [...plan.members, ...plan.departed].map(({ id }) => id)
-  return end.length < END_MIN
+  return end.length < ID_SUFFIX_MIN
     ? []
     : [...new Set([...ids, ...state.gossip.records.keys()])].filter((id) => id.endsWith(end))
 }
 
-const formerly = (plan: Plan, word: string): NodeId[] =>
+const formerMembers = (plan: Plan, word: string): NodeId[] =>
   plan.departed.filter(({ name }) => name === word).map(({ id }) => id)
 
 export function commandTargets(
@@ -84,29 +86,29 @@ export function commandTargets(
   plan: Plan,
   command: Command,
 ): CommandTargets | CommandAnswer {
-  const meant: CommandTargets = { targets: [], records: [] }
-  for (const word of wordsOf(command)) {
+  const resolved: CommandTargets = { targets: [], records: [] }
+  for (const word of nodeArguments(command)) {
     const found = candidates(state, plan, word)
     const [id] = found
     if (id === undefined) return no(`no node is called ${word}`, suggestion(state, plan, word))
     if (found.length > 1) return no(`${word} is ambiguous: ${found.join(' or ')}`, 'write more of the ID')
-    meant.targets.push(id)
-    const stranger = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
-    if (stranger !== undefined) meant.records.push(stranger)
+    resolved.targets.push(id)
+    const nonMember = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
+    if (nonMember !== undefined) resolved.records.push(nonMember)
   }
-  return meant
+  return resolved
 }
 
 export function targetsOf(state: NodeState, command: Command): NodeId[] {
   const plan = planOf(state)
-  const meant = plan && commandTargets(state, plan, resolveHostNames(state, plan, command))
-  return meant !== null && 'targets' in meant ? meant.targets : []
+  const resolved = plan && commandTargets(state, plan, resolveHostNames(state, plan, command))
+  return resolved !== null && 'targets' in resolved ? resolved.targets : []
 }
 
 const SUGGESTED_MAX = 5
 
 function suggestion(state: NodeState, plan: Plan, word: string): string {
-  const left = formerly(plan, word)
+  const left = formerMembers(plan, word)
   if (left.length > 0)
     return `it has left the cluster; if it was stolen, run ${left.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
   const same = new Set(byHostName(state, plan, word))
@@ -125,11 +127,13 @@ function suggestion(state: NodeState, plan: Plan, word: string): string {
 function candidates(state: NodeState, plan: Plan, word: string): NodeId[] {
   const member = plan.members.find(({ name }) => name === word)
   if (member !== undefined) return [member.id]
-  const strangers = sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
+  const nonMembers = sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
     .map(({ signed }) => signed.record)
     .filter(({ id, genesis }) => memberOf(plan, id) === undefined && genesis === state.genesisId)
-  const named = strangers.filter(({ id, claim }) => claim.name === word && departedOf(plan, id) === undefined)
+  const named = nonMembers.filter(
+    ({ id, claim }) => claim.name === word && departedOf(plan, id) === undefined,
+  )
   if (named.length > 0) return named.map(({ id }) => id)
-  const ids = [...plan.members, ...plan.departed, ...strangers].map(({ id }) => id)
+  const ids = [...plan.members, ...plan.departed, ...nonMembers].map(({ id }) => id)
   return [...new Set(ids.filter((id) => id.startsWith(word)))].sort(compareText)
 }

@@ -98,11 +98,11 @@ export function chooseSource(view: SourceView): FileSource {
   const level = others.filter((other) => other.wants && !other.isWhole && other.bytes === bytes)
 
   if (best !== undefined) {
-    if (best.followers > 0 && isAnotherSoon(view))
+    if (best.followers > 0 && expectsIdleSource(view))
       return none('an idle machine will soon have more of the file')
     // Only one machine per site downloads over the link between sites. The others download from that machine.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
-    if (!isOwnTurn(view, rivals)) return none('another machine at this site gets it first')
+    if (!mayStartNow(view, rivals)) return none('another machine at this site gets it first')
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
   }
   if (source === 'origin') return { kind: 'origin' }
@@ -116,7 +116,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
-  return isOwnTurn(view, rivals) ? { kind: 'origin' } : none('another machine asks the origin first')
+  return mayStartNow(view, rivals) ? { kind: 'origin' } : none('another machine asks the origin first')
 }
 
 /**
@@ -124,7 +124,7 @@ export function chooseSource(view: SourceView): FileSource {
  * example, b and c (60 MB) both download from a, and d (58 MB) from b. If c pauses, d soon passes 60 MB, and c can
  * download from d at full speed.
  */
-function isAnotherSoon({ others, bytes, size, now, isPatient }: SourceView): boolean {
+function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
   const isSoon = (other: FileHolder): boolean =>
     other.follows && other.followers === 0 && !other.isFar && !other.isSlow && bytes - other.bytes < rest
@@ -152,7 +152,7 @@ function bestOf(
 }
 
 /** Whether this node may start downloading. Competing nodes start in hash order, CONTENT_TURN_MS apart. */
-function isOwnTurn({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
+function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true
   const place = originOrder(sha256, [self, ...able]).indexOf(self)

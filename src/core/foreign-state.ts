@@ -48,7 +48,7 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
     state.blocked = OLD_COPY
   } else {
     if (known === null && given.fingerprint !== null) persist(step, { fingerprint: given.fingerprint })
-    keepSigns(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
+    saveHardwareIds(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
   }
 }
 
@@ -57,7 +57,7 @@ function isForeign({ durable, fingerprint, signs, knownSigns }: NodeState): bool
   return isOther || (knownSigns !== null && isOtherMachine(knownSigns, signs))
 }
 
-function keepSigns({ state, effects }: Step, signs: HardwareIds): void {
+function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
   if (sameHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, signs)) return
   state.knownSigns = signs
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
@@ -79,13 +79,13 @@ export function adoptMachine(step: Step): void {
   const { state } = step
   if (state.blocked?.code !== 'state.other-machine') return
   persist(step, { fingerprint: state.fingerprint })
-  keepSigns(step, state.signs)
+  saveHardwareIds(step, state.signs)
   log(step, 'info', 'node.adopted')
-  goOn(step)
+  resume(step)
 }
 
 /** Unblocks the node unless another reason applies, and rejoins consensus as after a restart. */
-function goOn(step: Step): void {
+function resume(step: Step): void {
   const { state } = step
   const oldCopy = isOldCopy(state) ? OLD_COPY : null
   state.blocked = leavingBlock(state) ?? oldCopy ?? cloneBlock(state, step.now)
@@ -98,5 +98,5 @@ function goOn(step: Step): void {
 export function tickClone(step: Step): void {
   if (!isCloneGone(step.state, step.now)) return
   log(step, 'info', 'node.alone')
-  goOn(step)
+  resume(step)
 }

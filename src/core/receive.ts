@@ -60,7 +60,7 @@ export function handleMessage(
   switch (message.kind) {
     case 'digest':
       if (message.genesis !== null) considerGenesis(step, from, message.genesis)
-      hearGeneration(step, from, message)
+      compareGeneration(step, from, message)
       handleDigest(step, from, message)
       return
     case 'inventory':
@@ -202,7 +202,7 @@ export function handleMessage(
 const isOfAnotherGeneration = ({ state }: Step, { certified }: MessageOf<'plan.share'>): boolean =>
   certifiedOf(state) !== null && certified.plan.era !== generationOf(state)
 
-function hearGeneration(step: Step, from: NodeId, { genesis, era, plan }: MessageOf<'digest'>): void {
+function compareGeneration(step: Step, from: NodeId, { genesis, era, plan }: MessageOf<'digest'>): void {
   const { genesisId } = step.state
   const certified = certifiedOf(step.state)
   if (certified === null || genesis === null || genesis !== genesisId) return

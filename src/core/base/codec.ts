@@ -16,8 +16,8 @@ export interface Statement {
 
 export const statement = (label: string, ...parts: readonly unknown[]): Statement => ({ label, parts })
 
-export const bytesOf = (said: Statement | Uint8Array): Uint8Array =>
-  said instanceof Uint8Array ? said : encode([`muster ${said.label}`, ...said.parts])
+export const bytesOf = (data: Statement | Uint8Array): Uint8Array =>
+  data instanceof Uint8Array ? data : encode([`muster ${data.label}`, ...data.parts])
 
 export const hashOf = (crypto: Crypto, label: string, value: unknown): Digest =>
   crypto.hash(statement(label, value))

@@ -89,8 +89,8 @@ export function verifyRecord(crypto: Crypto, signed: SignedRecord): boolean {
 
 /** Checks the record size limit. A cheap upper bound avoids encoding most records. */
 function isWithinBounds(record: NodeRecord): boolean {
-  let most = 1_024 + 3 * (record.session.length + record.version.length)
-  for (const text of record.addresses) most += 3 * text.length + 3
-  for (const text of record.endpoints) most += 3 * text.length + 3
-  return most <= RECORD_BYTES_MAX || encode(record).length <= RECORD_BYTES_MAX
+  let maxBytes = 1_024 + 3 * (record.session.length + record.version.length)
+  for (const text of record.addresses) maxBytes += 3 * text.length + 3
+  for (const text of record.endpoints) maxBytes += 3 * text.length + 3
+  return maxBytes <= RECORD_BYTES_MAX || encode(record).length <= RECORD_BYTES_MAX
 }

@@ -25,31 +25,31 @@ const SECRET_PATTERNS: readonly RegExp[] = [
 const NAMED_SECRET =
   /((?:token|password|passwd|passphrase|secret|psk|(?:private|secret|access|preshared)[-_ ]?key|client-key-data)\\?["']?\s*[=:]\s*)(?:\\?"[^"]*"?|'[^']*'?|[^\s,;&"'}]+)/gi
 
-const withoutShapes = (text: string): string =>
+const redactPatterns = (text: string): string =>
   SECRET_PATTERNS.reduce((shown, shape) => shown.replace(shape, `$1${REDACTED}`), text)
 
 export const redactSecrets = (text: string): string =>
-  withoutShapes(text).replace(NAMED_SECRET, `$1${REDACTED}`)
+  redactPatterns(text).replace(NAMED_SECRET, `$1${REDACTED}`)
 
 /** Matches a colon that is followed by prose or a command instead of a secret value. */
-const SENTENCE_GOES_ON = /^: `?[a-z]{1,12},? /
+const PROSE_AFTER_COLON = /^: `?[a-z]{1,12},? /
 
 /**
  * Like {@link redactSecrets}, but preserves prose such as “… prints the token: write it into …”. Never use this
  * function for program output, where a password may look like an ordinary word.
  */
 export const redactOwnSentence = (text: string): string =>
-  withoutShapes(text).replace(NAMED_SECRET, (found, name: string, at: number, whole: string) =>
-    SENTENCE_GOES_ON.test(whole.slice(at + name.length - 2)) ? found : `${name}${REDACTED}`,
+  redactPatterns(text).replace(NAMED_SECRET, (found, name: string, at: number, whole: string) =>
+    PROSE_AFTER_COLON.test(whole.slice(at + name.length - 2)) ? found : `${name}${REDACTED}`,
   )
 
 const SPACE = /[\s\p{Zl}\p{Zp}]+/gu
 /** Matches Unicode control and format characters. */
-const UNSEEN = /[\p{Cc}\p{Cf}]/gu
+const INVISIBLE = /[\p{Cc}\p{Cf}]/gu
 
 /** Reduces text to a single line of printable characters. */
 export const printableText = (text: string): string =>
-  text.toWellFormed().replace(SPACE, ' ').replace(UNSEEN, '')
+  text.toWellFormed().replace(SPACE, ' ').replace(INVISIBLE, '')
 
 /** Redacts only network tokens. Use it for muster's own messages, which {@link redactSecrets} would garble. */
 export const plainText = (text: string): string => printableText(text).replace(TOKEN, REDACTED)
@@ -57,23 +57,23 @@ export const plainText = (text: string): string => printableText(text).replace(T
 /** Sanitises user text that every member can read, such as the reason given for a command. */
 export const redactedText = (text: string): string => redactSecrets(printableText(text))
 
-interface By {
+interface Author {
   readonly who: string
   readonly why: string | null
 }
 
 /** Redacts a command's author and reason, which an older release may have stored in the plan unredacted. */
-export const redactedAuthor = <T extends By>(by: T): T => ({
+export const redactedAuthor = <T extends Author>(by: T): T => ({
   ...by,
   who: redactedText(by.who),
   why: by.why === null ? null : redactedText(by.why),
 })
 
-export const mapTexts = <T>(value: T, change: (text: string) => string): T => changed(value, change) as T
+export const mapTexts = <T>(value: T, change: (text: string) => string): T => mapStrings(value, change) as T
 
-function changed(value: unknown, change: (text: string) => string): unknown {
+function mapStrings(value: unknown, change: (text: string) => string): unknown {
   if (typeof value === 'string') return change(value)
-  if (Array.isArray(value)) return value.map((item) => changed(item, change))
+  if (Array.isArray(value)) return value.map((item) => mapStrings(item, change))
   if (typeof value !== 'object' || value === null) return value
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, changed(item, change)]))
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, mapStrings(item, change)]))
 }

@@ -11,12 +11,12 @@ import { withoutUndefined } from './without-undefined.ts'
 
 type Role = 'server' | 'agent'
 /** Settings that muster manages automatically. They have no configuration key. */
-type Own = 'etcdHeartbeatMs'
-export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s' | Own>
+type ManagedSetting = 'etcdHeartbeatMs'
+export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s' | ManagedSetting>
 /** The dotted path of a field in `ClusterSettings`. */
 export type SettingName =
   | PlainSetting
-  | `k3s.${Exclude<keyof KubernetesSettings, Own>}`
+  | `k3s.${Exclude<keyof KubernetesSettings, ManagedSetting>}`
   | `k3s.${Role}.${keyof K3sArguments}`
 
 interface SettingRow {
@@ -42,7 +42,7 @@ interface SettingRow {
 export const durationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
 const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : durationText(ms))
 
-const ofRole = (under: string): SettingRow => ({
+const roleRow = (under: string): SettingRow => ({
   keys: [`${under}.args`, `${under}.env`, `${under}.replace_args`, `${under}.replace_env`],
 })
 
@@ -81,8 +81,8 @@ export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   'k3s.artefacts': { keys: ['distribution.download'], leftOut: 'program' },
   'k3s.images': { keys: ['distribution.images'] },
   'k3s.manifests': { keys: ['distribution.manifests'], leftOut: 'stays' },
-  'k3s.server': ofRole('distribution'),
-  'k3s.agent': ofRole('distribution.agent'),
+  'k3s.server': roleRow('distribution'),
+  'k3s.agent': roleRow('distribution.agent'),
   'k3s.server.args': { keys: ['distribution.args'] },
   'k3s.server.env': { keys: ['distribution.env'] },
   'k3s.server.replaceArgs': { keys: ['distribution.replace_args'] },

@@ -111,22 +111,22 @@ export function tickBootstrap(step: Step): void {
     return
   }
   if (founding.candidacy !== null) {
-    pursue(step, founding.candidacy)
+    advanceCandidacy(step, founding.candidacy)
     return
   }
-  const dueAt = standingDue(state, now)
-  if (dueAt !== null && now >= dueAt) stand(step)
+  const dueAt = candidacyDueAt(state, now)
+  if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
 /** Once a quorum is visible, bootstrap waits at most this multiple of the settle time for more machines. */
 const SETTLE_TIMES = 6
 
-function standingDue(state: NodeState, now: Millis): Millis | null {
+function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   const { founding, settings } = state
   const eligible = eligibleFounders(state, now)
   const rank = eligible.findIndex((record) => record.id === state.id)
   const quorum = bootstrapQuorum(settings.expect)
-  if (rank < 0 || eligible.length < quorum || !mayStand(state)) {
+  if (rank < 0 || eligible.length < quorum || !mayPropose(state)) {
     founding.readySince = null
     return null
   }
@@ -137,17 +137,17 @@ function standingDue(state: NodeState, now: Millis): Millis | null {
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
   // After another candidate times out, the rank delays apply again, so that not all nodes compete at once.
-  const patience = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
-  const turnAt =
-    Math.max(founding.readySince, complete ? 0 : settledAt, patience) + rank * CANDIDATE_RANK_WAIT_MS
-  return Math.max(turnAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
+  const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
+  const rankedAt =
+    Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
+  return Math.max(rankedAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
 /** An agent-only machine may only re-propose an accepted genesis, because a new one might contain no server. */
-const mayStand = ({ claim, durable }: NodeState): boolean =>
+const mayPropose = ({ claim, durable }: NodeState): boolean =>
   claim.serverPreference !== 'never' || durable.founding.accepted !== null
 
-function stand(step: Step): void {
+function startCandidacy(step: Step): void {
   const { state } = step
   const { founding, durable } = state
   const next = term(durable.founding.term + 1)
@@ -165,10 +165,10 @@ function stand(step: Step): void {
   log(step, 'info', 'founding.candidate', { term: next })
   const promise = makePromise(step, next, state.id)
   collectPromise(step, founding.candidacy, promise, durable.founding.accepted)
-  pursue(step, founding.candidacy)
+  advanceCandidacy(step, founding.candidacy)
 }
 
-function pursue(step: Step, candidacy: Candidacy): void {
+function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
   const quorum = bootstrapQuorum(state.settings.expect)
   const known = eligibleFounders(state, now).map((record) => record.id)
@@ -205,7 +205,7 @@ const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly 
     }),
   )
 
-function stepBack(step: Step): void {
+function backOff(step: Step): void {
   const { founding } = step.state
   if (founding.candidacy === null) return
   founding.candidacy = null
@@ -238,9 +238,9 @@ function makePromise(step: Step, promised: Term, candidate: NodeId): BootstrapPr
 export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prepare'>): void {
   const { state } = step
   const { founding } = state.durable
-  const fault = refusalFor(step, from, message.term, message.expect)
-  if (fault !== null) {
-    sendRefusal(step, from, message.term, fault)
+  const refusal = refusalFor(step, from, message.term, message.expect)
+  if (refusal !== null) {
+    sendRefusal(step, from, message.term, refusal)
     return
   }
   // A retransmitted request gets the same promise, unless this node has already accepted a genesis in that term.
@@ -257,7 +257,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
   }
   if (!repeated) {
     if (!noteCandidacy(state.founding.stood, from, step.now)) return
-    stepBack(step)
+    backOff(step)
     state.founding.othersAt = step.now
   }
   const { accepted } = founding
@@ -301,8 +301,8 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
   if (message.reason === 'term' && message.promised >= candidacy.term) {
     candidacy.refusals.set(from, message.promised)
     const founders = eligibleFounders(state, step.now).map((record) => record.id)
-    const inTheWay = termToExceed(founders, candidacy.refusals, state.settings.expect)
-    if (inTheWay !== null) giveWay(step, candidacy, inTheWay)
+    const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect)
+    if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
     // The peer's term is too far behind, so raise it in steps of at most TERM_JUMP_MAX.
     const reachable = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
@@ -310,17 +310,17 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
   }
 }
 
-function giveWay(step: Step, candidacy: Candidacy, inTheWay: Term): void {
+function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void {
   const { state, now } = step
   const { founding } = state.durable
-  if (inTheWay > candidacy.term) {
+  if (blockingTerm > candidacy.term) {
     // Another node is a candidate in the higher term. Give that node time to finish.
     state.founding.candidacy = null
     state.founding.othersAt = now
   } else {
-    stepBack(step)
+    backOff(step)
   }
-  const raised = term(Math.min(inTheWay, founding.term + TERM_JUMP_MAX))
+  const raised = term(Math.min(blockingTerm, founding.term + TERM_JUMP_MAX))
   if (raised > founding.term) persist(step, { founding: { ...founding, term: raised, candidate: null } })
 }
 
@@ -337,7 +337,7 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
     return
   }
   collectPromise(step, candidacy, promise, proposal)
-  pursue(step, candidacy)
+  advanceCandidacy(step, candidacy)
 }
 
 function collectPromise(
@@ -392,9 +392,9 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
   const { founding } = state.durable
   const { proposal } = message
   const last = proposal.layers.at(-1)
-  const fault = refusalFor(step, from, message.term, state.settings.expect)
-  if (fault !== null) {
-    sendRefusal(step, from, message.term, fault)
+  const refusal = refusalFor(step, from, message.term, state.settings.expect)
+  if (refusal !== null) {
+    sendRefusal(step, from, message.term, refusal)
     return
   }
   const promisedToAnother = message.term === founding.term && founding.candidate !== from
@@ -412,16 +412,16 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
       return
     }
   } else {
-    const wrong =
+    const error =
       last?.term !== message.term || last.candidate !== from
         ? 'it is not this candidate’s for this term'
         : proposalError(step, proposal)
-    if (wrong !== null) {
-      refuse(step, from, 'propose', wrong)
+    if (error !== null) {
+      refuse(step, from, 'propose', error)
       sendRefusal(step, from, message.term, 'invalid')
       return
     }
-    stepBack(step)
+    backOff(step)
     accept(step, message.term, from, proposal)
     state.founding.othersAt = step.now
   }
@@ -479,7 +479,7 @@ function collectAcceptance(step: Step, candidacy: Candidacy, node: NodeId, signa
 export function bootstrapDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { candidacy } = state.founding
   if (state.genesisId !== null || bootstrapRefusal(state, now) !== null) return []
-  if (candidacy === null) return [{ at: standingDue(state, now) ?? NEVER, why: 'standing as candidate' }]
+  if (candidacy === null) return [{ at: candidacyDueAt(state, now) ?? NEVER, why: 'standing as candidate' }]
   const deadlines = [{ at: candidacy.retryAt, why: 'asking founders again' }]
   const { quorumAt, promises, proposal } = candidacy
   if (quorumAt !== null && proposal === null) {

@@ -13,15 +13,15 @@ export interface CandidacyCount {
   readonly at: Millis
 }
 
-const STOOD_MAX = 1_024
+const CANDIDATES_MAX = 1_024
 
 /** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
-export function noteCandidacy(stood: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
-  const last = stood.get(candidate)
+export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
+  const last = counts.get(candidate)
   const times = last?.times ?? 0
   const pauseMs = times === 0 ? 0 : Math.min(BOOTSTRAP_BACKOFF_MS * 2 ** (times - 1), CANDIDACY_PAUSE_MAX_MS)
   if (last !== undefined && now < last.at + pauseMs) return false
-  setBounded(stood, candidate, { times: times + 1, at: now }, STOOD_MAX)
+  setBounded(counts, candidate, { times: times + 1, at: now }, CANDIDATES_MAX)
   return true
 }
 

@@ -108,20 +108,20 @@ export function handleGenesisShare(
     refuse(step, from, 'genesis', 'its certificate does not prove it')
     return
   }
-  const fault = mayJoin ? reasonAgainst(step, id, certified) : 'this node has its own'
-  if (fault === null) {
+  const reason = mayJoin ? joinRefusal(step, id, certified) : 'this node has its own'
+  if (reason === null) {
     persist(step, { genesis: certified })
     return
   }
   joining.claimed.delete(id)
   setBounded(joining.proven, id, certified, PROVEN_MAX)
-  const said = `${id} ${fault}`
-  if (!mayJoin || joining.refused === said) return
-  joining.refused = said
-  log(step, 'warn', 'genesis.not-joined', { genesis: id, why: fault })
+  const refusal = `${id} ${reason}`
+  if (!mayJoin || joining.refused === refusal) return
+  joining.refused = refusal
+  log(step, 'warn', 'genesis.not-joined', { genesis: id, why: reason })
 }
 
-function reasonAgainst(step: Step, id: Digest, { genesis }: CertifiedGenesis): string | null {
+function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): string | null {
   const { state, now } = step
   const { pin, expect } = state.settings
   if (pin !== null) return pin === id ? null : 'the token is pinned to another cluster'

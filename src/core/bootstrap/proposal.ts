@@ -99,8 +99,8 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const id = genesisIdOf(crypto, genesis)
   let previous: ProposalLayer | null = null
   for (const layer of layers) {
-    const fault = layerError(step, layer, id)
-    if (fault !== null) return fault
+    const error = layerError(step, layer, id)
+    if (error !== null) return error
     const highest = highestAccepted(layer.promises)
     if (previous === null) {
       if (highest !== null) return 'its promises name an accepted genesis, but it proposes another'

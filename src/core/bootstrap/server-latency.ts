@@ -27,14 +27,14 @@ function preferenceNow(state: NodeState, now: Millis): Claim['serverPreference']
   const { preference, latencies } = state
   if (preference !== 'neutral' || latencies.size === 0) return preference
   const plan = planOf(state)
-  const isAway = plan === null ? isAwayFromFounders(state, now) : isAwayFrom(state, plan.voters)
-  return isAway ? 'avoid' : 'neutral'
+  const isDistant = plan === null ? isFarFromFounders(state, now) : isFarFromMost(state, plan.voters)
+  return isDistant ? 'avoid' : 'neutral'
 }
 
 const isFar = ({ latencies }: NodeState, id: NodeId): boolean =>
   (latencies.get(id) ?? 0) > SERVER_LATENCY_MAX_MS
 
-const isAwayFrom = (state: NodeState, servers: readonly NodeId[]): boolean =>
+const isFarFromMost = (state: NodeState, servers: readonly NodeId[]): boolean =>
   !servers.includes(state.id) && isMajorityOf(servers.filter((id) => isFar(state, id)).length, servers.length)
 
 /**
@@ -44,7 +44,7 @@ const isAwayFrom = (state: NodeState, servers: readonly NodeId[]): boolean =>
  * Only connected machines count as near. Otherwise a remote machine that has connected to one of three peers would
  * assume that the other two are near, and could become a server far from all three.
  */
-function isAwayFromFounders(state: NodeState, now: Millis): boolean {
+function isFarFromFounders(state: NodeState, now: Millis): boolean {
   const founders = eligibleFounders(state, now)
   const far = founders.filter(({ id }) => isFar(state, id))
   const near = founders.filter(({ id }) => id === state.id || (state.links.has(id) && !isFar(state, id)))

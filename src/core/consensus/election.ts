@@ -98,8 +98,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
   // An agent's last reply may be old, so restart its leader timeout with just enough time to reconnect.
-  const patience = leaderSilentAfterMs(state)
-  if (patience > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - patience)
+  const timeoutMs = leaderSilentAfterMs(state)
+  if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = soon
 }

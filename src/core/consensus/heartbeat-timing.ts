@@ -34,8 +34,8 @@ export function agentHeartbeatMs(state: NodeState): number {
 export function silentAfterMs(state: NodeState, id: NodeId): number {
   const plan = planOf(state)
   if (plan === null || !state.links.has(id)) return SILENT_MS
-  const isOfCrowd = isLargeCluster(plan) && !votersOf(state).includes(id)
-  return isOfCrowd ? Math.max(LARGE_CLUSTER_SILENT_MS, 2 * memberHeartbeatMs(state)) : CONNECTED_SILENT_MS
+  const isScaled = isLargeCluster(plan) && !votersOf(state).includes(id)
+  return isScaled ? Math.max(LARGE_CLUSTER_SILENT_MS, 2 * memberHeartbeatMs(state)) : CONNECTED_SILENT_MS
 }
 
 export const factsStaleAfterMs = (state: NodeState): number =>

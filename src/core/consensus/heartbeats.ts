@@ -24,7 +24,7 @@ import { agentHeartbeatMs, factsStaleAfterMs, silentAfterMs } from './heartbeat-
 import { sharePlan } from './plan-sync.ts'
 import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
 
-interface Seen extends NodeView {
+interface VersionedNodeView extends NodeView {
   readonly version: number
 }
 
@@ -32,7 +32,7 @@ export interface HeartbeatState {
   view: {
     readonly term: Term
     version: number
-    readonly nodes: Map<NodeId, Seen>
+    readonly nodes: Map<NodeId, VersionedNodeView>
     datastore: DatastoreView | null
     datastoreVersion: number
     /** What the rollout is waiting for, as a phrase that completes "waits for …". */
@@ -117,7 +117,7 @@ export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
 /** Whether a node sends messages but no heartbeats, which means that it is blocked or was removed. */
-function isIdle(state: NodeState, id: NodeId): boolean {
+function hasStaleFacts(state: NodeState, id: NodeId): boolean {
   const { replication, heartbeats, heard } = state
   const { leadership } = replication
   if (leadership === null) return false
@@ -129,13 +129,13 @@ function isIdle(state: NodeState, id: NodeId): boolean {
 function stageIn(state: NodeState, id: NodeId): NodeStage {
   const told = state.heartbeats.facts.get(id)
   if (told === undefined) return 'discovering'
-  if (!isIdle(state, id)) return told.stage
-  const talksMs = (state.heard.get(id) ?? 0) - (state.links.get(id) ?? 0)
-  return talksMs >= factsStaleAfterMs(state) ? 'blocked' : 'discovering'
+  if (!hasStaleFacts(state, id)) return told.stage
+  const connectedMs = (state.heard.get(id) ?? 0) - (state.links.get(id) ?? 0)
+  return connectedMs >= factsStaleAfterMs(state) ? 'blocked' : 'discovering'
 }
 
 export const isReporting = (state: NodeState, id: NodeId, now: Millis): boolean =>
-  isAlive(state, id, now) && !isIdle(state, id)
+  isAlive(state, id, now) && !hasStaleFacts(state, id)
 
 /** Sends heartbeats immediately when a voter connects, so that a starting voter learns who the leader is. */
 export function voterConnected({ state, now }: Step, id: NodeId): void {
@@ -209,7 +209,7 @@ function refreshView(step: Step, own: NodeFacts): void {
     const alive = id === state.id || hearsFrom(state, id, now)
     const told = heartbeats.facts.get(id)
     const stage = stageIn(state, id)
-    const os = seenOf(told?.os ?? null)
+    const os = osSummary(told?.os ?? null)
     const slotless = told?.slotless ?? false
     const known = view.nodes.get(id)
     const isSame = known?.alive === alive && known.stage === stage && known.slotless === slotless
@@ -229,9 +229,9 @@ function refreshView(step: Step, own: NodeFacts): void {
 }
 
 /** The maximum length of a node's OS problem in the leader's view. The node's own status has the full text. */
-const PROBLEM_TOLD = 160
+const PROBLEM_LENGTH_MAX = 160
 
-function seenOf(told: OsReport | null): OsSeen | null {
+function osSummary(told: OsReport | null): OsSeen | null {
   if (told === null) return null
   const { slot, version, digest, staged, fetched, open, trial, problem, levels } = told
   return {
@@ -242,7 +242,7 @@ function seenOf(told: OsReport | null): OsSeen | null {
     fetched,
     open,
     trial,
-    problem: problem?.slice(0, PROBLEM_TOLD) ?? null,
+    problem: problem?.slice(0, PROBLEM_LENGTH_MAX) ?? null,
     ...(levels !== undefined && { levels }),
   }
 }
@@ -269,12 +269,12 @@ function datastoreOf(state: NodeState, now: Millis): DatastoreView | null {
   const heard = [...state.heartbeats.facts].filter(
     ([id]) => id === state.id || (members.has(id) && isReporting(state, id, now)),
   )
-  const words = sortedBy(heard, ([id]) => id)
+  const reports = sortedBy(heard, ([id]) => id)
     .map(([, facts]) => facts.datastore)
-    .filter((word): word is DatastoreView => word !== null && word.damaged !== true)
-  const weight = (word: DatastoreView): number => (word.healthy ? 1_000 : 0) + word.members.length
-  return words.reduce<DatastoreView | null>(
-    (best, word) => (best === null || weight(word) > weight(best) ? word : best),
+    .filter((report): report is DatastoreView => report !== null && report.damaged !== true)
+  const weight = (report: DatastoreView): number => (report.healthy ? 1_000 : 0) + report.members.length
+  return reports.reduce<DatastoreView | null>(
+    (best, report) => (best === null || weight(report) > weight(best) ? report : best),
     null,
   )
 }
@@ -353,7 +353,7 @@ function sendDueHeartbeat(step: Step, facts: NodeFacts): void {
   if (certified === null) return
   if (leader !== null) {
     const isAgent = role === 'idle' || !certified.plan.voters.includes(state.id)
-    if (isAgent && !isTold(step, leader, facts)) sendMemberHeartbeat(step, leader, facts)
+    if (isAgent && !isLeaderUpToDate(step, leader, facts)) sendMemberHeartbeat(step, leader, facts)
     return
   }
   if (role !== 'idle' || facts.stage === 'joining') return
@@ -362,7 +362,7 @@ function sendDueHeartbeat(step: Step, facts: NodeFacts): void {
   if (asked !== undefined) sendMemberHeartbeat(step, asked, facts)
 }
 
-function isTold({ state, now }: Step, leader: NodeId, facts: NodeFacts): boolean {
+function isLeaderUpToDate({ state, now }: Step, leader: NodeId, facts: NodeFacts): boolean {
   const { told } = state.heartbeats
   if (
     now >= told.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
@@ -398,7 +398,8 @@ function sendMemberHeartbeat(step: Step, to: NodeId, facts: NodeFacts): void {
   heartbeats.sentFactsAt = step.now
 }
 
-const isOurs = ({ root }: NodeState, tag: string): boolean => root !== null && generationTag(root.id) === tag
+const isOwnGeneration = ({ root }: NodeState, tag: string): boolean =>
+  root !== null && generationTag(root.id) === tag
 
 export function handleLeaderHeartbeat(
   step: Step,
@@ -409,14 +410,14 @@ export function handleLeaderHeartbeat(
   if (!followLeader(step, from, message.term)) return
   const { planIndex, indexOfAll } = message
   step.state.heartbeats.lastLead = { term: message.term, planIndex, indexOfAll, at: step.now }
-  takeView(step.state, message.term, message.view)
+  applyView(step.state, message.term, message.view)
   sendMemberHeartbeat(step, from, facts)
 }
 
 export function handleMemberHeartbeat(step: Step, from: NodeId, message: MessageOf<'beat'>): void {
   const { state } = step
   const plan = planOf(state)
-  if (!isOurs(state, message.era) || plan === null || memberOf(plan, from) === undefined) return
+  if (!isOwnGeneration(state, message.era) || plan === null || memberOf(plan, from) === undefined) return
   if (!isLeader(state)) {
     answerHeartbeat(step, from, 0)
     return
@@ -454,13 +455,13 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   const { leader, leaderTerm, role } = state.replication
   if (message.leader !== 'me') {
     // Another server named the leader. Contact that leader, but do not assume that it is alive.
-    const mayHelp = isOurs(state, message.era) && leader === null && role === 'idle'
+    const mayHelp = isOwnGeneration(state, message.era) && leader === null && role === 'idle'
     if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
     return
   }
   const hadFacts = leader === from && leaderTerm === message.term
   if (!followLeader(step, from, message.term)) return
-  takeView(state, message.term, message.view)
+  applyView(state, message.term, message.view)
   if (!hadFacts) state.heartbeats.nextAt = step.now
 }
 
@@ -477,7 +478,7 @@ function askNamedLeader(step: Step, leader: NodeId): void {
   })
 }
 
-function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
+function applyView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
   const { heartbeats } = state
   if (told === null) return
   // After this node restarts, ignore incremental updates until the leader has sent its complete view.
@@ -485,7 +486,7 @@ function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): vo
   if (!told.whole && !isSameTerm) return
   // Ignore an out-of-order view, because the leader would not resend the newer data that it overwrites.
   if (isSameTerm && told.version < heartbeats.view.version) return
-  const nodes = told.whole ? new Map<NodeId, Seen>() : heartbeats.view.nodes
+  const nodes = told.whole ? new Map<NodeId, VersionedNodeView>() : heartbeats.view.nodes
   for (const node of told.nodes) nodes.set(node.id, { ...node, version: told.version })
   heartbeats.view = {
     term: fromTerm,
@@ -502,7 +503,7 @@ function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): vo
 
 /** Returns the status that a node last reported to this leader, or undefined if it is missing or stale. */
 export const factsOf = (state: NodeState, id: NodeId): NodeFacts | undefined =>
-  isIdle(state, id) ? undefined : state.heartbeats.facts.get(id)
+  hasStaleFacts(state, id) ? undefined : state.heartbeats.facts.get(id)
 
 export function heartbeatDeadlines(state: NodeState): Deadline[] {
   if (certifiedOf(state) === null || state.blocked !== null || isLeader(state)) return []

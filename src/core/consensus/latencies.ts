@@ -35,8 +35,8 @@ export function latenciesFrom(state: NodeState, from: NodeId, to: readonly NodeI
     if (id === from) return []
     const own =
       from === state.id ? state.latencies.get(id) : id === state.id ? state.latencies.get(from) : null
-    const told = [toldOf(state, from, id), toldOf(state, id, from), own ?? 0]
-    const ms = Math.max(...told)
+    const measured = [reportedLatency(state, from, id), reportedLatency(state, id, from), own ?? 0]
+    const ms = Math.max(...measured)
     return ms === 0 ? [] : { between: [from, id] as const, ms }
   })
 }
@@ -47,7 +47,7 @@ export const isAnyNodeFar = (state: NodeState): boolean =>
   (isLeader(state) && [...state.heartbeats.facts.values()].some(({ far }) => far !== undefined))
 
 /** Returns the latency that a node reported, or 0. Only the current leader has up-to-date reports. */
-const toldOf = (state: NodeState, from: NodeId, to: NodeId): number =>
+const reportedLatency = (state: NodeState, from: NodeId, to: NodeId): number =>
   (isLeader(state) ? factsOf(state, from)?.far?.find(({ id }) => id === to)?.ms : null) ?? 0
 
 export const longestLatency = (distances: readonly LatencyBetween[]): LatencyBetween | null =>

@@ -48,8 +48,8 @@ export function verifyLeaderRecord(crypto: Crypto, root: GenerationRoot, record:
   if (record.era !== root.id) return false
   const voters = provenVoters(crypto, root, record.chain)
   if (voters === null) return false
-  const said = voteStatement(root.id, record.term, record.leader)
-  return voteOutcome(simpleConfig(voters), signersOf(crypto, said, voters, record.votes)) === 'won'
+  const vote = voteStatement(root.id, record.term, record.leader)
+  return voteOutcome(simpleConfig(voters), signersOf(crypto, vote, voters, record.votes)) === 'won'
 }
 
 export function newestLeaderRecord(values: readonly Uint8Array[]): number {

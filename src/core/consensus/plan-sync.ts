@@ -52,18 +52,18 @@ export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'pl
   if (patch.base === planHashOf(step.crypto, own.plan)) {
     const plan = patched(own.plan, patch)
     keepPatch(plan, patch)
-    believe(step, from, { ...certified, plan })
+    verifyAndAdopt(step, from, { ...certified, plan })
   } else {
     send(step, from, { kind: 'plan.pull', era, index: patch.baseIndex === own.index ? 0 : own.index })
   }
 }
 
 export function handlePlanShare(step: Step, from: NodeId, message: MessageOf<'plan.share'>): void {
-  believe(step, from, message.certified)
+  verifyAndAdopt(step, from, message.certified)
 }
 
 /** Verifies and adopts a received plan. The sender need not be trusted, because the plan carries signatures. */
-function believe(step: Step, from: NodeId, certified: CertifiedPlan): void {
+function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): void {
   const { state, crypto } = step
   const { root } = state
   const own = certifiedOf(state)
@@ -108,7 +108,7 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   const { durable, replication } = state
   const { voting } = durable
   const wasVoter = isVoter(state)
-  const carried = carryOver(step, voting.accepted, durable.certified, certified)
+  const carried = rebaseEntry(step, voting.accepted, durable.certified, certified)
   if (carried === 'lost') {
     enterConflict(
       step,
@@ -149,7 +149,7 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
  * and 'lost' if the two conflict. For example, if the voter signed 2.5 = base + A + B, and base + A is certified as
  * 1.5, the result is B on top of 1.5.
  */
-function carryOver(
+function rebaseEntry(
   step: Step,
   accepted: PlanEntry | null,
   before: CertifiedPlan | null,

@@ -75,9 +75,9 @@ export function tickRecall(step: Step): boolean {
   const { state, now } = step
   const { recall } = state
   if (recall.until === null) return false
-  const missing = notTold(state)
-  const isTold = missing.length === 0 && !seeksClone(state, now)
-  if (isTold || now >= recall.until || state.blocked !== null) {
+  const missing = awaitedMembers(state)
+  const isComplete = missing.length === 0 && !seeksClone(state, now)
+  if (isComplete || now >= recall.until || state.blocked !== null) {
     recall.until = null
     log(step, 'info', 'voter.recalled', { silent: missing.length })
     return state.blocked === null
@@ -88,7 +88,7 @@ export function tickRecall(step: Step): boolean {
   return false
 }
 
-function notTold(state: NodeState): NodeId[] {
+function awaitedMembers(state: NodeState): NodeId[] {
   const members = planOf(state)?.members ?? []
   return members.map(({ id }) => id).filter((id) => id !== state.id && !state.recall.told.has(id))
 }
@@ -96,7 +96,7 @@ function notTold(state: NodeState): NodeId[] {
 /** Asks a newly connected member what this voter has signed, even if the startup wait has already ended. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
-  if (state.recall.began && state.blocked === null && notTold(state).includes(peer)) ask(step, peer)
+  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer)) ask(step, peer)
 }
 
 function ask(step: Step, to: NodeId): void {
@@ -108,18 +108,18 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
   const { state, crypto } = step
   const { entry, vote, era } = message
   if (era !== generationOf(state)) return
-  if (notTold(state).includes(from)) state.recall.told.add(from)
+  if (awaitedMembers(state).includes(from)) state.recall.told.add(from)
   const { last, voting } = remembered(state)
   if (entry !== null && isAfter(entry, last)) {
     const electorate = { outgoing: entry.before, incoming: entry.voters }
     const bytes = planStatement(crypto, era, electorate, entry, entry.plan, entry.base)
     if (crypto.verify(state.id, bytes, entry.signature)) {
-      findOldCopy(step, `the entry ${entry.term}.${entry.index}`)
+      markOldCopy(step, `the entry ${entry.term}.${entry.index}`)
     }
   }
   if (vote !== null && isForgotten(voting, vote)) {
     const bytes = voteStatement(era, vote.term, vote.candidate)
-    if (crypto.verify(state.id, bytes, vote.signature)) findOldCopy(step, `the vote in term ${vote.term}`)
+    if (crypto.verify(state.id, bytes, vote.signature)) markOldCopy(step, `the vote in term ${vote.term}`)
   }
 }
 
@@ -179,7 +179,7 @@ export function checkForgottenEntry(step: Step, certified: CertifiedPlan): void 
   const electorate = { outgoing: votersBefore(root, chain), incoming: plan.voters }
   const bytes = planStatement(crypto, plan.era, electorate, certified, planHashOf(crypto, plan), base)
   if (crypto.verify(state.id, bytes, own.signature)) {
-    findOldCopy(step, `plan ${certified.term}.${certified.index}`)
+    markOldCopy(step, `plan ${certified.term}.${certified.index}`)
   }
 }
 
@@ -189,10 +189,10 @@ export function checkForgottenVote(step: Step, record: LeaderRecord): void {
   const vote = { term: record.term, candidate: record.leader }
   if (own === undefined || !isForgotten(remembered(state).voting, vote)) return
   const bytes = voteStatement(record.era, record.term, record.leader)
-  if (crypto.verify(state.id, bytes, own.signature)) findOldCopy(step, `the vote in term ${record.term}`)
+  if (crypto.verify(state.id, bytes, own.signature)) markOldCopy(step, `the vote in term ${record.term}`)
 }
 
-function findOldCopy(step: Step, forgotten: string): void {
+function markOldCopy(step: Step, forgotten: string): void {
   const { state } = step
   if (isOldCopy(state)) return
   persist(step, { restored: true })

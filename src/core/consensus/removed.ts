@@ -23,25 +23,25 @@ export function blockIfRemoved(step: Step): void {
   if (left === undefined || state.blocked?.code === 'node.revoked') return
   if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
   // A node does not rejoin automatically if its disk was copied or restored, or if `muster recover` dropped it.
-  const wasGivenUp = root !== null && departedOf(root.first.plan, state.id) !== undefined
-  admission.returns = state.blocked === null && !wasGivenUp && plan !== null && mayComeBack(plan, state.id)
+  const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
+  admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
   state.blocked = blockedAs(state, left)
   log(step, 'warn', state.blocked.code, { name: left.name, why: left.why })
 }
 
 function blockedAs(state: NodeState, left: DepartedMember): Blocked {
   const by = planOf(state)?.history.findLast((line) => line.node === state.id && line.by !== null)?.by
-  const said = by == null ? null : redactedAuthor(by)
-  const who = said === null ? '' : ` by ${said.who}${said.why === null ? '' : ` (${said.why})`}`
+  const author = by == null ? null : redactedAuthor(by)
+  const who = author === null ? '' : ` by ${author.who}${author.why === null ? '' : ` (${author.why})`}`
   if (left.why === 'revoked') {
     return {
       code: 'node.revoked',
       message: `this node was revoked${who}: it is no longer in the cluster`,
-      hint: `if that was a mistake, ${comeBack(state)}, and approve the new node on a server`,
+      hint: `if that was a mistake, ${rejoinHint(state)}, and approve the new node on a server`,
     }
   }
   const why = left.why === 'dead' ? ': it was silent for too long, and its place was taken' : who
-  const reset = `${comeBack(state)}: the machine joins again as a new node, and gets its old name back once the others have finished removing the old node`
+  const reset = `${rejoinHint(state)}: the machine joins again as a new node, and gets its old name back once the others have finished removing the old node`
   return {
     code: 'node.removed',
     message: `this node was removed from the cluster${why}`,
@@ -52,7 +52,7 @@ function blockedAs(state: NodeState, left: DepartedMember): Blocked {
 }
 
 /** Returns the instructions for rejoining. After a token rotation, the machine needs the new token first. */
-function comeBack(state: NodeState): string {
+function rejoinHint(state: NodeState): string {
   const isRotated = (planOf(state)?.agentGeneration ?? 0) > 0
   return isRotated
     ? 'write the token that `muster token pin` prints on a server into this machine’s configuration, then run `muster reset` here'

@@ -116,7 +116,7 @@ function appendNext(step: Step): void {
   const { voting } = state.durable
   chooseInitialLevel(step, leadership, certified.plan)
   if (leadership.isFirst) return
-  if (voting.accepted === null && (leadership.queue.length === 0 || isWaiting(step, leadership))) return
+  if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
   const index = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
   const causes: Cause[] = [...(voting.accepted?.causes ?? [])]
   let plan = voting.accepted?.plan ?? certified.plan
@@ -133,8 +133,8 @@ function appendNext(step: Step): void {
     // Check the quorum again, because a removal that was safe when it was queued may no longer be safe.
     const goes = changed === null ? null : leavingWith(plan, changed)
     // A removal that has already begun may finish even after the limit on voter changes is reached.
-    const isTooMuch = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
-    if (changed === null || isTooMuch || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
+    const isOverLimit = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
+    if (changed === null || isOverLimit || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
       log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
       continue
     }
@@ -196,7 +196,7 @@ function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readon
 }
 
 /** Whether to delay queued admissions, so that a large cluster admits new nodes in batches. */
-function isWaiting({ state, now }: Step, { queue, admitAt }: Leadership): boolean {
+function isBatching({ state, now }: Step, { queue, admitAt }: Leadership): boolean {
   const plan = planOf(state)
   return plan !== null && isLargeCluster(plan) && now < admitAt && queue.every(({ kind }) => kind === 'admit')
 }

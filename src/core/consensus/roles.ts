@@ -53,7 +53,7 @@ export interface Leadership {
   isFirst: boolean
 }
 
-interface Standing {
+interface RoleState {
   readonly role: 'idle' | 'follower' | 'pre-candidate' | 'candidate' | 'leader'
   readonly leader: NodeId | null
   /** The term of the last known leader. This voter may already be in a later term that has no leader yet. */
@@ -61,7 +61,7 @@ interface Standing {
   readonly leadership: Leadership | null
 }
 
-export interface ReplicationState extends Standing {
+export interface ReplicationState extends RoleState {
   heardLeader: Millis
   /** When this agent sent its oldest unanswered heartbeat to the leader. */
   askedLeader: Millis | null
@@ -87,14 +87,14 @@ export const startReplication = (now: Millis, since: Term = term(0)): Replicatio
   leaderlessSince: now,
 })
 
-function become({ state, now }: Step, standing: Standing): void {
+function become({ state, now }: Step, next: RoleState): void {
   const { replication } = state
-  if (standing.leader !== null) replication.leaderlessSince = null
+  if (next.leader !== null) replication.leaderlessSince = null
   else if (replication.leader !== null) replication.leaderlessSince = now
-  Object.assign(replication, standing)
+  Object.assign(replication, next)
 }
 
-type Led = Pick<Standing, 'leader' | 'leaderTerm'>
+type KnownLeader = Pick<RoleState, 'leader' | 'leaderTerm'>
 
 export function becomeIdle(step: Step, why: string): void {
   const { replication } = step.state
@@ -103,7 +103,7 @@ export function becomeIdle(step: Step, why: string): void {
   become(step, { role: 'idle', leader, leaderTerm, leadership: null })
 }
 
-export function becomeFollower(step: Step, { leader, leaderTerm }: Led, electionAt: Millis): void {
+export function becomeFollower(step: Step, { leader, leaderTerm }: KnownLeader, electionAt: Millis): void {
   become(step, { role: 'follower', leader, leaderTerm, leadership: null })
   step.state.replication.electionAt = electionAt
 }

@@ -19,10 +19,10 @@ import { isRecalling } from './recall.ts'
 import { enterTerm } from './roles.ts'
 import { votersOf } from './voters.ts'
 
-type OfTerm = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
+type TermMessage = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
 
 /** Whether a message states the sender's own term. Second-hand terms are ignored, and plans prove their own. */
-const claimsTerm = (message: Message): message is OfTerm => {
+const claimsTerm = (message: Message): message is TermMessage => {
   switch (message.kind) {
     case 'poll':
     case 'poll.answer':
@@ -49,37 +49,37 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
 }
 
 /** Rejects an older term or advances to a newer one. Applies to voters, and to agents that are becoming voters. */
-export function catchUpTerm(step: Step, from: NodeId, message: OfTerm): boolean {
+export function catchUpTerm(step: Step, from: NodeId, message: TermMessage): boolean {
   const { state } = step
   const own = state.durable.voting.term
-  const said = termOf(message)
-  if (message.kind === 'poll.answer' && message.granted) return said === own
-  if (said < own) {
+  const claimed = termOf(message)
+  if (message.kind === 'poll.answer' && message.granted) return claimed === own
+  if (claimed < own) {
     if (message.kind !== 'poll.answer') refuseVote(step, from, message.kind === 'poll' && message.pre)
     return false
   }
   // Do not advance the term for a pre-vote, or for a candidate that cannot win because the leader is alive.
-  const isVain = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
-  if (said === own || isVain) return true
-  enterTerm(step, towards(own, said))
-  return said === state.durable.voting.term
+  const keepsTerm = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
+  if (claimed === own || keepsTerm) return true
+  enterTerm(step, cappedTerm(own, claimed))
+  return claimed === state.durable.voting.term
 }
 
 /** Returns the sender's current term. Pre-vote requests and granted pre-votes carry the next term instead. */
-function termOf(message: OfTerm): Term {
+function termOf(message: TermMessage): Term {
   const isOfNext =
     message.kind === 'poll' ? message.pre : message.kind === 'poll.answer' && message.pre && message.granted
   return isOfNext ? term(message.term - 1) : message.term
 }
 
 /** Limits a term increase, so that a malicious peer cannot exhaust the terms. Larger gaps take several steps. */
-const towards = (own: Term, said: Term): Term => term(Math.min(said, own + TERM_JUMP_MAX))
+const cappedTerm = (own: Term, claimed: Term): Term => term(Math.min(claimed, own + TERM_JUMP_MAX))
 
 /** Whether a message belongs to this cluster generation. Heartbeats carry only a prefix of the generation ID. */
-const isOfGeneration = ({ root }: NodeState, { era }: OfTerm): boolean =>
+const isOfGeneration = ({ root }: NodeState, { era }: TermMessage): boolean =>
   root !== null && (era === root.id || era === generationTag(root.id))
 
-function mayClaim(step: Step, from: NodeId, message: OfTerm): boolean {
+function mayClaim(step: Step, from: NodeId, message: TermMessage): boolean {
   const { state } = step
   const isVoter = votersOf(state).includes(from)
   switch (message.kind) {

@@ -40,9 +40,9 @@ export function departureOf(state: NodeState): DepartedMember | undefined {
   return plan === null ? undefined : departedOf(plan, state.id)
 }
 
-export function connectedServer(state: NodeState, turn: number): NodeId | undefined {
+export function connectedServer(state: NodeState, attempt: number): NodeId | undefined {
   const servers = planOf(state)?.voters.filter((id) => state.links.has(id)) ?? []
-  return servers[turn % Math.max(1, servers.length)]
+  return servers[attempt % Math.max(1, servers.length)]
 }
 
 export function jointConfigOf({ durable: { certified, voting } }: NodeState): JointConfig {

@@ -12,7 +12,7 @@ import { isLeftBehind } from '../plan/rollback-restore.ts'
 export function beginDatastore(step: Step, plan: Plan): string | null {
   const { remains, clusterId } = plan.datastore
   if (plan.settings.distribution === 'none' || (remains === null && clusterId !== null)) return null
-  const isNamed = remains === null ? nameInitialiser(step, plan) : nameSource(step, remains.nodes)
+  const isNamed = remains === null ? nameInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
   return isNamed ? 'the datastore to begin' : null
 }
 
@@ -27,7 +27,7 @@ export function nameInitialiser(step: Step, plan: Plan): boolean {
 }
 
 /** Proposes that the best remaining server rebuilds the datastore, after an operator aborted the last attempt. */
-function nameSource(step: Step, [best]: readonly NodeId[]): boolean {
+function proposeRebuild(step: Step, [best]: readonly NodeId[]): boolean {
   if (best !== undefined) propose(step, { kind: 'reset', node: best })
   return best !== undefined
 }

@@ -31,14 +31,14 @@ export function distributionProblems(state: NodeState, now: Millis, quorumlessMs
 /** Returns the datastore members that are down if the quorum is lost, and an empty list otherwise. */
 export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): NodeId[] {
   const { clusterId, members } = plan.datastore
-  const isKept = plan.settings.k3s?.external !== true
-  if (clusterId === null || !isKept || now - state.startedAt < LEADERLESS_MS) return []
-  const word = wordOf(state, plan)
+  const isEmbedded = plan.settings.k3s?.external !== true
+  if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_MS) return []
+  const health = datastoreHealth(state, plan)
   // A healthy datastore has a quorum, even if the plan's member list is out of date.
-  if (word?.healthy === true) return []
+  if (health?.healthy === true) return []
   const down = members.filter((id) => {
-    const told = word?.members.find(({ name }) => name === nameOf(plan, id))
-    return !isAlive(state, id, now) || told?.healthy === false
+    const reported = health?.members.find(({ name }) => name === nameOf(plan, id))
+    return !isAlive(state, id, now) || reported?.healthy === false
   })
   return isMajorityOf(members.length - down.length, members.length) ? [] : down
 }
@@ -65,10 +65,13 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   ]
 }
 
-type Word = Pick<DistributionFacts, 'healthy' | 'members'>
+type DatastoreHealth = Pick<DistributionFacts, 'healthy' | 'members'>
 
 /** Returns the datastore's health. Non-members use the leader's view, because a joining server's own view lags. */
-function wordOf({ id, distribution, heartbeats, replication }: NodeState, plan: Plan): Word | null {
+function datastoreHealth(
+  { id, distribution, heartbeats, replication }: NodeState,
+  plan: Plan,
+): DatastoreHealth | null {
   if (plan.datastore.members.includes(id) && distribution.running) return distribution
   return replication.leader === null ? null : heartbeats.view.datastore
 }
@@ -148,9 +151,9 @@ function lockText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis
   if (act.kind !== 'remove') return LOCK_TEXTS[act.kind]
   const where = plan.datastore.members.includes(act.node) ? 'the datastore and the servers' : 'the servers'
   const rest = plan.voters.filter((id) => id !== act.node)
-  const silent = rest.filter((id) => !isAlive(state, id, now))
-  if (isMajorityOf(rest.length - silent.length, rest.length)) return `leave ${where}`
-  return `leave ${where}, which need it as long as these are silent: ${silent.map((id) => nameOf(plan, id)).join(', ')}`
+  const unreachable = rest.filter((id) => !isAlive(state, id, now))
+  if (isMajorityOf(rest.length - unreachable.length, rest.length)) return `leave ${where}`
+  return `leave ${where}, which need it as long as these are silent: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
 }
 
 export function waitingForDistribution(

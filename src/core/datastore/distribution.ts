@@ -58,12 +58,12 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     self: asDatastoreMember(self),
     members: members.map(asDatastoreMember),
     clusterId: plan.datastore.clusterId,
-    evict: leftoverNames(plan),
+    evict: failedJoinerNames(plan),
   }
   const action = secrets === null || isOldCopy(state) ? 'stop' : actionOf(state, plan)
   const backup = action === 'reset' ? backupToTake(plan) : null
   const from = backup === null ? {} : { backup }
-  const gone = isLeader(state) && action === 'run' ? goneNames(state, plan) : []
+  const gone = isLeader(state) && action === 'run' ? namesToDelete(state, plan) : []
   if (plan.settings.distribution === 'etcd') {
     const heartbeatMs = settingsOf(plan).etcdHeartbeatMs
     const pace = heartbeatMs === undefined ? {} : { heartbeatMs }
@@ -71,12 +71,12 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     return { kind: 'etcd', ...common, ...from, ...pace, gone, action, secret }
   }
   const target = newestSettings(plan)
-  const entrance = action === 'join' ? ownEntrance(step, plan) : null
-  const revision = entrance?.revision ?? ownRevision(state, plan)
+  const joining = action === 'join' ? ownJoinSettings(step, plan) : null
+  const revision = joining?.revision ?? ownRevision(state, plan)
   if (target === null || revision === null) return { kind: 'none' }
   const isBefore = settingsUnderWay(plan)?.rotates === true && revision.revision !== target.revision
-  const [secret, otherSecret] = inOrder(secrets, isBefore)
-  const [agentSecret, otherAgentSecret] = inOrder(agentSecretsOf(step, plan), isBefore)
+  const [secret, otherSecret] = activeSecretFirst(secrets, isBefore)
+  const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), isBefore)
   // While the datastore is rebuilt, agents keep running.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
@@ -89,9 +89,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   return {
     kind: plan.settings.distribution,
     ...common,
-    ...(entrance === null
-      ? {}
-      : { members: common.members.filter(({ id }) => entrance.through.includes(id)) }),
+    ...(joining === null ? {} : { members: common.members.filter(({ id }) => joining.through.includes(id)) }),
     gone,
     ...(isServing ? {} : { clusterId }),
     role: isServing ? 'server' : 'agent',
@@ -124,7 +122,7 @@ export function awaitedName(state: NodeState, plan: Plan): string | null {
 }
 
 /** Returns the active secret, then the alternate. The old secret stays active until a rotation reaches the node. */
-function inOrder(
+function activeSecretFirst(
   secrets: { readonly current: Uint8Array | null; readonly former: Uint8Array | null } | null,
   isBefore: boolean,
 ): [Uint8Array | null, Uint8Array | null] {
@@ -143,7 +141,7 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
 }
 
 /** Returns the settings and peers with which to join the datastore. Null if already joined or unrestricted. */
-function ownEntrance({ state, now }: Step, plan: Plan): JoinSettings | null {
+function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
   // A datastore member that restarts with the newest settings briefly does not report itself as a voter.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
@@ -168,7 +166,7 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
 }
 
 /** Returns the servers that failed to join the datastore, and may have left an etcd learner behind. */
-function leftoverNames(plan: Plan): string[] {
+function failedJoinerNames(plan: Plan): string[] {
   const { act, datastore, members } = plan
   const isOthers = (id: NodeId, name: string): boolean =>
     members.some((member) => member.name === name && member.id !== id)
@@ -181,7 +179,7 @@ function leftoverNames(plan: Plan): string[] {
  * Returns the names to delete from etcd and Kubernetes. Only the leader may use this list, because a follower may not
  * know yet that a name was reassigned to another machine.
  */
-function goneNames(state: NodeState, plan: Plan): string[] {
+function namesToDelete(state: NodeState, plan: Plan): string[] {
   const { act } = plan
   const target =
     act?.kind === 'remove' && act.attempt === removalUnderWay(state) ? nameOf(plan, act.node) : null

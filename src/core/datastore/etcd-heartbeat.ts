@@ -15,13 +15,13 @@ import type { NodeState } from '../state.ts'
 export function followLatency(step: Step, plan: Plan): string | null {
   const { state, now } = step
   const current = heartbeatIn(settingsOf(plan))
-  const heartbeatMs = current === null ? null : wanted(step, plan, current)
+  const heartbeatMs = current === null ? null : desiredHeartbeatMs(step, plan, current)
   if (current === null || heartbeatMs === null || heartbeatMs === current) {
     state.heartbeatChange = null
     return null
   }
   if (state.heartbeatChange?.heartbeatMs !== heartbeatMs) state.heartbeatChange = { heartbeatMs, since: now }
-  if (now - state.heartbeatChange.since < patience(plan, heartbeatMs > current)) return null
+  if (now - state.heartbeatChange.since < changeDelayMs(plan, heartbeatMs > current)) return null
   const what = { kind: 'pace', heartbeatMs } as const
   if (!isPossible(step, plan, what)) return null
   log(step, 'info', 'datastore.pace', { heartbeatMs })
@@ -29,17 +29,17 @@ export function followLatency(step: Step, plan: Plan): string | null {
   return 'etcd to follow the latency between the servers'
 }
 
-const patience = ({ datastore }: Plan, isSlower: boolean): number =>
+const changeDelayMs = ({ datastore }: Plan, isSlower: boolean): number =>
   datastore.clusterId === null ? 0 : isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
 
 /** Returns the etcd heartbeat interval to use. Null if it would not rise and some server has not reported. */
-function wanted(step: Step, plan: Plan, current: number): number | null {
+function desiredHeartbeatMs(step: Step, plan: Plan, current: number): number | null {
   const { state, now } = step
   const distances = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
   const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(distances)?.ms ?? 0, current)
-  const hasTold = (id: Plan['voters'][number]): boolean =>
+  const hasReported = (id: Plan['voters'][number]): boolean =>
     id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
-  return heartbeatMs > current || plan.voters.every(hasTold) ? heartbeatMs : null
+  return heartbeatMs > current || plan.voters.every(hasReported) ? heartbeatMs : null
 }
 
 function isPossible(
@@ -48,9 +48,9 @@ function isPossible(
   what: { kind: 'pace'; heartbeatMs: number },
 ): boolean {
   const cause = { what, by: state.id, term: state.replication.leaderTerm, index: 0, at: 0 }
-  return plan.voters.every((id) => mayBePaced(state, id)) && change(crypto, plan, cause) !== null
+  return plan.voters.every((id) => acceptsEtcdArguments(state, id)) && change(crypto, plan, cause) !== null
 }
 
 /** Whether the server's etcd heartbeat can be configured. Old k3s releases do not accept etcd arguments. */
-const mayBePaced = (state: NodeState, id: Plan['voters'][number]): boolean =>
+const acceptsEtcdArguments = (state: NodeState, id: Plan['voters'][number]): boolean =>
   releasesWith('etcd-arguments', factsOf(state, id)?.distribution?.version ?? null) === null

@@ -8,14 +8,14 @@ import type { SurveyAnswer } from './recover.ts'
 export function sourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],
-  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  answers: ReadonlyMap<NodeId, SurveyAnswer>,
   certified: CertifiedPlan,
 ): NodeId[] {
   const { distribution, k3s } = plan.settings
   if (distribution === 'none' || k3s?.external === true) return []
   const made = madeIn(plan)
   const found = survivors.flatMap((id) => {
-    const word = words.get(id)
+    const word = answers.get(id)
     return word?.datastore == null || word.datastore.epoch < made || !hasDatastore(plan, id)
       ? []
       : [{ id, word, data: word.datastore }]

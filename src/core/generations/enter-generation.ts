@@ -59,12 +59,12 @@ export function handleGenerationShare(step: Step, from: NodeId, { era }: Message
   const mine = isConsented ? consent : (known?.era ?? era)
   const whole = withConfirmations(crypto, begun.id, mine, era)
   const next: NextGeneration = { id: begun.id, era: whole, proof: proofOf(crypto, begun.id, whole) ?? proof }
-  if (next.proof !== 'proposed' && (isConsented || followsByItself(state, next))) {
+  if (next.proof !== 'proposed' && (isConsented || entersUnattended(state, next))) {
     enterGeneration(step, next.era, begun)
     return
   }
   if (isConsented) {
-    if (whole.confirmations.length > consent.confirmations.length) keepConsent(step, whole)
+    if (whole.confirmations.length > consent.confirmations.length) saveConsent(step, whole)
     return
   }
   if (next.proof === 'proposed' && !era.start.survivors.includes(state.id)) return
@@ -74,7 +74,7 @@ export function handleGenerationShare(step: Step, from: NodeId, { era }: Message
   } else state.eras.next.set(next.id, next)
 }
 
-function followsByItself(state: NodeState, { era, proof }: NextGeneration): boolean {
+function entersUnattended(state: NodeState, { era, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
   if (durable.consent !== null || (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))) return false
   const { base } = era.start
@@ -93,7 +93,7 @@ export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
 
 /** Confirms a new cluster generation and leaves the current one. This is persisted before any peer is told. */
 export function giveConsent(step: Step, era: ClusterGeneration): void {
-  keepConsent(step, era)
+  saveConsent(step, era)
   const { state } = step
   becomeIdle(step, 'leaves the era')
   becomeLeaderless(step, state.replication.leaderTerm)
@@ -101,7 +101,7 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
   log(step, 'warn', 'era.left', { era: generationOf(state) })
 }
 
-function keepConsent(step: Step, era: ClusterGeneration): void {
+function saveConsent(step: Step, era: ClusterGeneration): void {
   persist(step, { consent: era })
   const { state } = step
   // Keep any unrelated reason for being blocked, such as a moved disk, until an operator resolves it.

@@ -199,12 +199,12 @@ export function proofOf(
   id: Digest,
   { start, operator, confirmations }: ClusterGeneration,
 ): GenerationProof | null {
-  const said = generationStatement(id)
+  const signed = generationStatement(id)
   const { operators } = start.base.plan.settings
   if (
     operator !== null &&
     operators.includes(operator.operator) &&
-    crypto.verify(operator.operator, said, operator.signature)
+    crypto.verify(operator.operator, signed, operator.signature)
   )
     return 'operator'
   const signers = confirmedBy(crypto, id, start, confirmations)

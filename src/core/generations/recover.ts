@@ -43,7 +43,7 @@ import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts
 
 export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
 
-interface Asked {
+interface SurveyRequest {
   readonly request: string
   readonly from: string | null
   readonly by: GenerationStart['by']
@@ -58,7 +58,7 @@ interface Draft {
 }
 
 export interface RecoverState {
-  asked: Asked[]
+  asked: SurveyRequest[]
   readonly words: Map<NodeId, SurveyAnswer>
   readonly drafts: Map<Digest, Draft>
 }
@@ -88,10 +88,10 @@ export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'surve
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null || message.era !== certified.plan.era) return
-  send(step, from, { kind: 'survey.word', era: message.era, ...wordOf(state, certified) })
+  send(step, from, { kind: 'survey.word', era: message.era, ...ownAnswer(state, certified) })
 }
 
-function wordOf(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
+function ownAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
   const { accepted } = state.durable.voting
   const { distribution: facts, replication, blocked } = state
   const isOurs = facts.dataBegun && facts.dataGenesis === state.genesisId
@@ -120,9 +120,9 @@ export function handleSurveyWord(step: Step, from: NodeId, message: MessageOf<'s
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null || message.era !== certified.plan.era || state.recover.asked.length === 0) return
-  const { kind: _, era, ...word } = message
-  state.recover.words.set(from, word)
-  if (word.plan.index > certified.index) send(step, from, { kind: 'plan.pull', era, index: certified.index })
+  const { kind: _, era, ...reply } = message
+  state.recover.words.set(from, reply)
+  if (reply.plan.index > certified.index) send(step, from, { kind: 'plan.pull', era, index: certified.index })
 }
 
 export function tickRecover(step: Step): void {
@@ -145,7 +145,7 @@ function hasHeardAll({ links, recover, durable }: NodeState): boolean {
   return connected.every(({ id }) => recover.words.has(id)) && newest <= certified.index
 }
 
-function surveyOf(step: Step, { from, by }: Asked): RecoverySurvey {
+function surveyOf(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null) {
@@ -158,27 +158,30 @@ function surveyOf(step: Step, { from, by }: Asked): RecoverySurvey {
   const { plan } = certified
   // Anyone with the token can answer. Only members count.
   const heard = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
-  const words = new Map([...heard, [state.id, wordOf(state, certified)] as const])
-  const found = from === null ? waiting(state) : null
-  const outcome = found === null ? propose(step, certified, words, from, by) : found
-  const seen = { era: plan.era, nodes: plan.members.map((member) => nodeOf(member, words.get(member.id))) }
+  const replies = new Map([...heard, [state.id, ownAnswer(state, certified)] as const])
+  const found = from === null ? existingProposal(state) : null
+  const outcome = found === null ? propose(step, certified, replies, from, by) : found
+  const seen = { era: plan.era, nodes: plan.members.map((member) => nodeOf(member, replies.get(member.id))) }
   return 'message' in outcome
     ? { ...seen, proposal: null, refused: outcome }
     : { ...seen, proposal: outcome, refused: null }
 }
 
-const nodeOf = ({ id, name, role }: Plan['members'][number], word: SurveyAnswer | undefined): SurveyNode => ({
+const nodeOf = (
+  { id, name, role }: Plan['members'][number],
+  reply: SurveyAnswer | undefined,
+): SurveyNode => ({
   id,
   name,
   role,
-  answers: word !== undefined,
-  plan: word?.plan ?? null,
-  blocked: word?.blocked ?? null,
-  datastore: word?.datastore ?? null,
+  answers: reply !== undefined,
+  plan: reply?.plan ?? null,
+  blocked: reply?.blocked ?? null,
+  datastore: reply?.datastore ?? null,
 })
 
 /** Returns a generation proposed by another server, which takes priority over a new one. Proven ones come first. */
-function waiting(state: NodeState): GenerationProposal | null {
+function existingProposal(state: NodeState): GenerationProposal | null {
   const known = certifiedOf(state)?.index ?? 0
   // Ignore unconfirmed proposals that are based on an older plan than this node's.
   const all = [...state.eras.next.values()].filter(
@@ -197,35 +200,39 @@ interface Refused {
 function propose(
   step: Step,
   certified: CertifiedPlan,
-  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
   by: GenerationStart['by'],
 ): GenerationProposal | Refused {
   const { state, crypto } = step
   const { plan } = certified
-  const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, words)
-  const refused = recoverError(state, certified, words, isForPlan)
+  const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, replies)
+  const refused = recoverError(state, certified, replies, isForPlan)
   if (refused !== null) return refused
   const isLeft = (id: NodeId): boolean => {
-    const word = words.get(id)
+    const reply = replies.get(id)
     return (
-      word !== undefined && (word.blocked === null || CAN_GO_ON.has(word.blocked)) && maySurvive(plan, id)
+      reply !== undefined &&
+      (reply.blocked === null || RECOVERABLE.has(reply.blocked)) &&
+      maySurvive(plan, id)
     )
   }
-  const silent = plan.voters.filter((id) => state.links.has(id) && !words.has(id) && maySurvive(plan, id))
-  if (silent.length > 0) {
-    const names = silent.map((id) => nameOf(plan, id)).join(', ')
+  const unanswered = plan.voters.filter(
+    (id) => state.links.has(id) && !replies.has(id) && maySurvive(plan, id),
+  )
+  if (unanswered.length > 0) {
+    const names = unanswered.map((id) => nameOf(plan, id)).join(', ')
     return {
       message: `no answer from ${names}, although connected`,
       hint: 'try again in a moment; a machine that is lost for good does not stay connected',
     }
   }
   const survivors = plan.voters.filter(isLeft).sort(compareText)
-  const isWell = isServed(plan, survivors, words)
-  const sources = isWell ? [] : sourcesOf(plan, survivors, words, certified)
+  const isHealthy = datastoreSurvives(plan, survivors, replies)
+  const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, certified)
   const chosen =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
-  if (from !== null && isWell)
+  if (from !== null && isHealthy)
     return { message: 'the datastore works, and continues as it is', hint: 'run the command without --from' }
   if (from !== null && chosen === undefined) {
     const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
@@ -234,7 +241,7 @@ function propose(
       hint: `servers that have some: ${names}`,
     }
   }
-  if (isThereDatastore(plan) && !isWell && sources.length === 0) {
+  if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
     return {
       message: 'no server that answers has datastore data on its disk',
       hint: 'bring back a server that has some, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
@@ -247,7 +254,7 @@ function propose(
     // If an operator aborts the first server's rebuild, the next server in the list tries.
     sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
     // Only servers can know of assigned addresses that this plan lacks. Reports from agents could be forged.
-    nextAddress: Math.max(...plan.voters.map((id) => words.get(id)?.nextAddress ?? plan.nextAddress)),
+    nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
     by,
     at: wallNow(step),
   }
@@ -259,39 +266,39 @@ function propose(
     }
   const era: ClusterGeneration = { start, operator: null, confirmations: [] }
   setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)
-  return proposalOf(root.id, era, 'new', unsettled(plan, certified, words))
+  return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
 }
 
 /** The conditions that stop a server from voting, but do not exclude it from a new cluster generation. */
-const CAN_GO_ON: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
+const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /** Whether the datastore works with only the survivors. Uses etcd's voter list, which may exceed the plan's. */
-function isServed(
+function datastoreSurvives(
   plan: Plan,
   survivors: readonly NodeId[],
-  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, SurveyAnswer>,
 ): boolean {
   if (!keepsDatastore(plan, survivors)) return false
   if (plan.settings.k3s?.external === true) return true
   const names = new Set(survivors.map((id) => nameOf(plan, id)))
   return survivors.some((id) => {
-    const data = words.get(id)?.datastore
+    const data = replies.get(id)?.datastore
     if (data == null || !data.healthy || data.epoch !== plan.datastore.epoch) return false
     return isMajority(data.voters, names)
   })
 }
 
-function isDatastoreLost(plan: Plan, words: ReadonlyMap<NodeId, SurveyAnswer>): boolean {
+function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>): boolean {
   const { clusterId, members } = plan.datastore
   if (clusterId === null || !isDatastoreInternal(plan)) return false
-  const left = members.filter((id) => (words.get(id)?.datastore?.epoch ?? -1) >= plan.datastore.made)
+  const left = members.filter((id) => (replies.get(id)?.datastore?.epoch ?? -1) >= plan.datastore.made)
   return !isMajority(members, new Set(left))
 }
 
 function recoverError(
   state: NodeState,
   { plan, term, index }: CertifiedPlan,
-  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, SurveyAnswer>,
   isForPlan: boolean,
 ): Refused | null {
   const { blocked } = state
@@ -308,14 +315,19 @@ function recoverError(
     }
   // Refuse if another server reports a newer plan, because it would not enter a generation based on an older one. The
   // report comes without a certificate, so only servers are trusted.
-  const ahead = [...words].find(([id, word]) => maySurvive(plan, id) && isAfter(word.plan, { term, index }))
+  const ahead = [...replies].find(
+    ([id, reply]) => maySurvive(plan, id) && isAfter(reply.plan, { term, index }),
+  )
   if (ahead !== undefined) {
-    const [id, word] = ahead
+    const [id, reply] = ahead
     const hint = `run it on ${nameOf(plan, id)}, or try again in a moment`
-    return { message: `${nameOf(plan, id)} knows plan ${word.plan.index}, but this node only ${index}`, hint }
+    return {
+      message: `${nameOf(plan, id)} knows plan ${reply.plan.index}, but this node only ${index}`,
+      hint,
+    }
   }
   if (!isForPlan) return null
-  for (const [id, { leader, blocked: why }] of words) {
+  for (const [id, { leader, blocked: why }] of replies) {
     if (leader === null || why !== null) continue
     const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
     return {
@@ -325,7 +337,7 @@ function recoverError(
   }
   // A server that is still running its startup check for a stale disk will be able to vote shortly.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
-  const able = new Set([...words].filter(([, word]) => isAble(word)).map(([id]) => id))
+  const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
   const names = plan.voters.filter((id) => able.has(id)).map((id) => nameOf(plan, id))
   return {
@@ -335,8 +347,12 @@ function recoverError(
 }
 
 /** Returns a warning if a survivor has signed an entry that the lost servers may have committed. */
-function unsettled(plan: Plan, certified: CertifiedPlan, words: ReadonlyMap<NodeId, SurveyAnswer>): string[] {
-  const signed = [...words].filter(([, word]) => word.signed !== null && isAfter(word.signed, certified))
+function uncommittedWarnings(
+  plan: Plan,
+  certified: CertifiedPlan,
+  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+): string[] {
+  const signed = [...replies].filter(([, reply]) => reply.signed !== null && isAfter(reply.signed, certified))
   if (signed.length === 0) return []
   const names = signed.map(([id]) => nameOf(plan, id)).join(', ')
   return [`${names} signed a change that may already have been committed: it is lost`]
@@ -403,26 +419,26 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   const mayGo =
     blocked === null || ENDS_WITH_GENERATION.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
   if (!mayGo) return no(blocked.message, blocked.hint)
-  const meant = draft ?? fromOthers(step, next)
-  if (meant === null || meant.era.start.base.plan.era !== generationOf(state))
+  const target = draft ?? fromOthers(step, next)
+  if (target === null || target.era.start.base.plan.era !== generationOf(state))
     return no('there is no such proposal here', 'run `muster recover --dry-run` again')
   const known = certifiedOf(state)?.index ?? 0
-  if (known > meant.era.start.base.index && !isBegun)
+  if (known > target.era.start.base.index && !isBegun)
     return no(`this node has a newer plan now: ${known}`, 'run `muster recover --dry-run` again')
-  if (meant.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
+  if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no('there is a leader now: there is nothing to recover', 'see `muster status`')
-  const said: ClusterGeneration = { ...meant.era, operator: operator ?? meant.era.operator }
+  const said: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
   const proof = proofOf(crypto, id, said)
   if (operator !== null && proof !== 'operator')
     return no(
       'no operator of this cluster signed this',
       'sign it with a key listed in the cluster’s `operators`',
     )
-  if (proof === 'operator') return begin(step, said, meant.root)
+  if (proof === 'operator') return begin(step, said, target.root)
   const { survivors } = said.start
   const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }
   const confirmed = withConfirmations(crypto, id, said, { ...said, confirmations: [own] })
-  if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, meant.root)
+  if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, target.root)
   giveConsent(step, confirmed)
   const names = survivors
     .filter((node) => !confirmed.confirmations.some((one) => one.node === node))

@@ -15,13 +15,13 @@ import type { Blocked, NodeState } from '../state.ts'
 export interface CloneState {
   provenAt: Millis | null
   /** Other nodes that appear to be running on two machines. */
-  readonly others: Map<NodeId, OtherRun>
+  readonly others: Map<NodeId, OlderSession>
   /** The addresses of an earlier session with this node's key, and when this process learned of them. */
   earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
 }
 
 /** A peer's older daemon session that still sends records after a newer session has started. */
-interface OtherRun {
+interface OlderSession {
   readonly session: string
   readonly seq: number
   readonly times: number
@@ -31,7 +31,7 @@ interface OtherRun {
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 
 /** How many records from an older session prove a clone. A single record may just have been delayed. */
-const PROOF_TIMES = 2
+const PROOF_RECORDS = 2
 const OTHERS_MAX = 64
 
 /**
@@ -39,15 +39,15 @@ const OTHERS_MAX = 64
  * the original before it starts a second copy of the same datastore member.
  */
 export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: Millis): boolean {
-  if (earlier === null || now >= soughtUntil(earlier)) return false
+  if (earlier === null || now >= searchEndsAt(earlier)) return false
   return earlier.addresses.some((address) => !addresses.includes(address))
 }
 
-const soughtUntil = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SOUGHT_MS)
+const searchEndsAt = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SOUGHT_MS)
 
 export function cloneDeadlines({ clones: { earlier } }: NodeState, now: Millis): Deadline[] {
-  if (earlier === null || now >= soughtUntil(earlier)) return []
-  return [{ at: soughtUntil(earlier), why: 'nobody answers where this node ran before' }]
+  if (earlier === null || now >= searchEndsAt(earlier)) return []
+  return [{ at: searchEndsAt(earlier), why: 'nobody answers where this node ran before' }]
 }
 
 /** Blocks this node after a handshake proved that another machine has the same key. */
@@ -85,8 +85,8 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   const times = isSame ? known.times + 1 : 1
   const rival = { session: record.session, seq: record.seq, times, at: now }
   setBounded(others, record.id, rival, OTHERS_MAX)
-  if (times < PROOF_TIMES) return
-  if (times === PROOF_TIMES) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
+  if (times < PROOF_RECORDS) return
+  if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
   // Send the clone's record to the connected machine, so that it learns the clone's addresses.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
@@ -94,7 +94,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
 export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = state.durable.certified?.plan ?? null
   return [...state.clones.others].flatMap(([id, { times, at }]) => {
-    if (times < PROOF_TIMES || now - at >= CLONE_GONE_MS) return []
+    if (times < PROOF_RECORDS || now - at >= CLONE_GONE_MS) return []
     const claimed = state.gossip.records.get(id)?.signed.record.claim.name ?? id
     const name = plan === null ? claimed : nameOf(plan, id) === id ? claimed : nameOf(plan, id)
     return [

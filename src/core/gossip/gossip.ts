@@ -120,7 +120,7 @@ export function renewRecord(step: Step): void {
     version: state.version,
     rules: LEVEL,
   })
-  keep(step, signed)
+  storeRecord(step, signed)
   gossip.renewAt = after(step, renewalPeriod(step))
   sendAll(step, somePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
 }
@@ -236,10 +236,10 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
       continue
     }
     if (record.id === state.id) {
-      meetOwnRecord(step, record)
+      handleOwnRecord(step, record)
       continue
     }
-    if (!keep(step, signed)) continue
+    if (!storeRecord(step, signed)) continue
     fresh.push(record)
   }
   // A full message is only part of what the peer has: ask for the rest soon.
@@ -253,7 +253,7 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
  * Handles a record with this node's ID from another session. A leftover from before a restart is superseded with a
  * higher sequence number. If the same session overtakes this node again, it is a clone.
  */
-function meetOwnRecord(step: Step, record: NodeRecord): void {
+function handleOwnRecord(step: Step, record: NodeRecord): void {
   const { state } = step
   const { gossip } = state
   if (record.session === state.session) return
@@ -273,12 +273,12 @@ function meetOwnRecord(step: Step, record: NodeRecord): void {
   renewRecord(step)
 }
 
-function keep(step: Step, signed: SignedRecord): boolean {
+function storeRecord(step: Step, signed: SignedRecord): boolean {
   const { gossip, durable, settings } = step.state
   const { id } = signed.record
   const before = gossip.records.get(id)
   if (before === undefined) {
-    if (gossip.records.size >= RECORDS_MAX && !evictStranger(step)) return false
+    if (gossip.records.size >= RECORDS_MAX && !evictNonMember(step)) return false
     gossip.newcomerAt = step.now
     if (id !== step.state.id && durable.certified === null) {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
@@ -326,7 +326,7 @@ function isRenewedLately({ state, now }: Step): boolean {
 }
 
 /** Evicts the oldest record of a non-member. Returns false if there is none. */
-function evictStranger(step: Step): boolean {
+function evictNonMember(step: Step): boolean {
   const { gossip, durable, id: self } = step.state
   const admitted = new Set(durable.certified?.plan.members.map((member) => member.id))
   let oldest: NodeId | null = null
@@ -358,16 +358,16 @@ export function tickGossip(step: Step): void {
   const formed = ranAnew.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
   const period = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formed
   gossip.roundAt = millis(now + period + jitter(state, period / 4))
-  const anew = [...ranAnew.keys()].filter((id) => state.links.has(id))
-  const peers = new Set([...anew, ...somePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
+  const restarted = [...ranAnew.keys()].filter((id) => state.links.has(id))
+  const peers = new Set([...restarted, ...somePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
   for (const peer of peers) sendDigest(step, peer, true)
 }
 
 export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {
-  const loose = genesisId === null ? 0 : TIMER_SLACK_MS
+  const slackMs = genesisId === null ? 0 : TIMER_SLACK_MS
   return [
-    { at: millis(gossip.roundAt + loose), why: 'gossip' },
-    { at: millis(gossip.renewAt + loose), why: 'record renewal' },
+    { at: millis(gossip.roundAt + slackMs), why: 'gossip' },
+    { at: millis(gossip.renewAt + slackMs), why: 'record renewal' },
   ]
 }
 

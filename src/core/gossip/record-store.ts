@@ -27,16 +27,16 @@ export interface RecordStore {
   parts: readonly RecordBucket[] | null
 }
 
-export function addToBucket(book: RecordStore, rank: string, { record }: SignedRecord): void {
-  if (book.parts === null) {
-    if (book.records.size < LARGE_CLUSTER_FROM) return
-    book.parts = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
-    for (const known of book.records.values()) {
-      book.parts[bucketOf(known.rank)]?.seqs.set(known.signed.record.id, known.signed.record.seq)
+export function addToBucket(store: RecordStore, rank: string, { record }: SignedRecord): void {
+  if (store.parts === null) {
+    if (store.records.size < LARGE_CLUSTER_FROM) return
+    store.parts = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
+    for (const known of store.records.values()) {
+      store.parts[bucketOf(known.rank)]?.seqs.set(known.signed.record.id, known.signed.record.seq)
     }
     return
   }
-  const part = book.parts[bucketOf(rank)]
+  const part = store.parts[bucketOf(rank)]
   if (part === undefined) return
   part.seqs.set(record.id, record.seq)
   part.digest = null

@@ -11,7 +11,7 @@ import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { presentRecords, recordOf } from './gossip.ts'
 
-const SHOW_A_CLUSTER: ReadonlySet<Message['kind']> = new Set([
+const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'digest',
   'summary',
   'inventory',
@@ -37,7 +37,7 @@ export const isBelowLevel = (state: NodeState, id: NodeId): boolean =>
   levelOfPeer(state, id) < clusterLevel(state)
 
 export const isCompatibleMessage = (state: NodeState, from: NodeId, { kind }: Message): boolean =>
-  SHOW_A_CLUSTER.has(kind) || (isCompatible(levelOfPeer(state, from)) && !isBelowLevel(state, from))
+  DISCOVERY_MESSAGES.has(kind) || (isCompatible(levelOfPeer(state, from)) && !isBelowLevel(state, from))
 
 /** Reports machines that are compatible with this release, but too old for the cluster's format level. */
 export function levelProblems(state: NodeState, now: Millis): HostProblem[] {

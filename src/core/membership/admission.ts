@@ -51,9 +51,9 @@ export function tickAdmission(step: Step): void {
   if (own === undefined) return
   state.admission.askAt = after(step, state.admission.returns ? RETURN_RETRY_MS : JOIN_RETRY_MS)
   const { leader } = state.replication
-  const turnOf = connectedServer(state, state.admission.askNext)
+  const nextServer = connectedServer(state, state.admission.askNext)
   state.admission.askNext += 1
-  const asked = leader !== null && state.links.has(leader) ? leader : turnOf
+  const asked = leader !== null && state.links.has(leader) ? leader : nextServer
   if (asked === undefined) return
   send(step, asked, { kind: 'join', era: certified.plan.era, record: own.signed })
 }

@@ -9,7 +9,7 @@ import { departedOf, memberOf } from '../plan/plan.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-const isOut = (state: NodeState, id: NodeId): boolean => {
+const hasDeparted = (state: NodeState, id: NodeId): boolean => {
   const plan = planOf(state)
   return plan !== null && departedOf(plan, id) !== undefined
 }
@@ -20,7 +20,7 @@ const isOut = (state: NodeState, id: NodeId): boolean => {
  */
 export function mayHear(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
-  if (!isOut(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
+  if (!hasDeparted(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
   const plan = planOf(step.state)
   if (message.kind === 'join' && plan !== null && mayComeBack(plan, from)) return true
   tellRemoved(step, from)
@@ -36,7 +36,7 @@ export function tellRemoved(step: Step, to: NodeId): void {
   const { state, now } = step
   const certified = certifiedOf(state)
   const { toldOut } = state.admission
-  if (certified === null || !isOut(state, to) || now < (toldOut.get(to) ?? now)) return
+  if (certified === null || !hasDeparted(state, to) || now < (toldOut.get(to) ?? now)) return
   toldOut.set(to, after(step, REMOVED_TOLD_MS))
   send(step, to, { kind: 'plan.share', certified })
 }

@@ -22,11 +22,11 @@ export const NO_HARDWARE_IDS: HardwareIds = { board: null, networks: [], disks: 
 
 export function isOtherMachine(known: HardwareIds, found: HardwareIds): boolean {
   if (known.board !== null && found.board !== null) return known.board !== found.board
-  return areOthers(known.networks, found.networks) && areOthers(known.disks, found.disks)
+  return areDisjoint(known.networks, found.networks) && areDisjoint(known.disks, found.disks)
 }
 
-const areOthers = (known: readonly Digest[], found: readonly Digest[]): boolean =>
-  known.length > 0 && found.length > 0 && !found.some((sign) => known.includes(sign))
+const areDisjoint = (known: readonly Digest[], found: readonly Digest[]): boolean =>
+  known.length > 0 && found.length > 0 && !found.some((id) => known.includes(id))
 
 /** Updates the stored IDs, but keeps any kind that is now missing: a driver may be late or an adapter unplugged. */
 export const renewedHardwareIds = (known: HardwareIds, found: HardwareIds): HardwareIds => ({

@@ -53,9 +53,11 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   const { os, raisedFrom } = plan
   if (os === null || raisedFrom === undefined) return null
   const older = plan.members.filter(({ id }) => {
-    const told = factsOf(state, id)?.os
-    if (told === undefined) return os.moved.includes(id)
-    return told !== null && isImageOf(os.target, told.digest) && (told.levels?.fallback ?? 0) < levelOf(plan)
+    const slots = factsOf(state, id)?.os
+    if (slots === undefined) return os.moved.includes(id)
+    return (
+      slots !== null && isImageOf(os.target, slots.digest) && (slots.levels?.fallback ?? 0) < levelOf(plan)
+    )
   })
   if (older.length === 0) return null
   return no(

@@ -23,7 +23,7 @@ export function membershipProblems(state: NodeState, plan: Plan, now: Millis): H
     ...lostServers(state, plan, now),
     ...fewServers(state, plan, now),
     ...longLock(state, plan, now),
-    ...lostInTurn(state, plan, now),
+    ...unreachableInRollout(state, plan, now),
     ...exposedSecrets(plan),
   ]
 }
@@ -52,17 +52,17 @@ function pendingNewcomers(state: NodeState, plan: Plan, now: Millis): HostProble
 
 function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { leader } = state.replication
-  const silent = plan.members.filter(({ id, role }) => role === 'server' && !isAlive(state, id, now))
-  if (leader === null || silent.length === 0) return []
+  const down = plan.members.filter(({ id, role }) => role === 'server' && !isAlive(state, id, now))
+  if (leader === null || down.length === 0) return []
   const { replaceAfterMs } = plan.settings
-  const names = silent.map(({ name }) => name).join(', ')
+  const names = down.map(({ name }) => name).join(', ')
   if (replaceAfterMs === 0) {
     const hint = 'bring it back, or remove it with `muster node remove` and promote another node'
     return [
       problem('server.not-replaced', `${names}: lost servers are not replaced (replace_after is 0)`, hint),
     ]
   }
-  if (hasSpare(state, plan, now)) return waitedFor(plan, names)
+  if (hasSpare(state, plan, now)) return delayedReplacement(plan, names)
   const agent = plan.members.find(({ id, role }) => role === 'agent' && isAlive(state, id, now))
   const spare =
     agent === undefined
@@ -72,10 +72,10 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 }
 
 /** Explains why replacing an unreachable server takes longer than `replace_after`. */
-function waitedFor(plan: Plan, names: string): HostProblem[] {
-  const patience = replaceDelayMs(plan)
-  if (patience <= plan.settings.replaceAfterMs) return []
-  const minutes = Math.round(patience / 60_000)
+function delayedReplacement(plan: Plan, names: string): HostProblem[] {
+  const delayMs = replaceDelayMs(plan)
+  if (delayMs <= plan.settings.replaceAfterMs) return []
+  const minutes = Math.round(delayMs / 60_000)
   const text = minutes < 120 ? `${minutes} minutes` : `${Math.round(minutes / 60)} hours`
   return [
     {
@@ -134,7 +134,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   if (act === null || since === null) return []
   const minutes = Math.floor((now - since) / 60_000)
   if (act.kind !== 'remove' && now - since >= HOLDER_SILENT_MS && !isAlive(state, act.node, now)) {
-    return [ghost(nameOf(plan, act.node), act, minutes)]
+    return [unreachableHolder(nameOf(plan, act.node), act, minutes)]
   }
   if (now - since < LOCK_LONG_MS) return []
   return [
@@ -147,13 +147,13 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 }
 
 /** Reports agents that became unreachable in their rollout step. {@link longLock} covers only lock holders. */
-function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     if (ageMs < HOLDER_SILENT_MS || isAlive(state, node, now)) return []
     const name = nameOf(plan, node)
     const message = `${name} has had its turn to reboot for ${Math.floor(ageMs / 60_000)} minutes and is silent: other upgrades and changes of Kubernetes’ settings wait for it`
-    return [problem('act.ghost', message, ghostHint(name, attempt))]
+    return [problem('act.ghost', message, breakLockHint(name, attempt))]
   })
 }
 
@@ -164,7 +164,7 @@ export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: Node
 }
 
 /** Reports an unreachable lock holder. Only an operator can tell whether the machine will come back. */
-const ghost = (
+const unreachableHolder = (
   holder: string,
   { kind, attempt }: Pick<DisruptionLock, 'kind' | 'attempt'>,
   minutes: number,
@@ -172,10 +172,10 @@ const ghost = (
   problem(
     'act.ghost',
     `${holder} has held act ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is silent: everything else waits for it`,
-    ghostHint(holder, attempt),
+    breakLockHint(holder, attempt),
   )
 
-const ghostHint = (holder: string, attempt: number): string =>
+const breakLockHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
 /** Returns when the lock was acquired: the leader's timestamp, or when this node first saw the lock if earlier. */

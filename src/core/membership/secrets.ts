@@ -36,9 +36,10 @@ export interface Secrets {
 
 const SECRET_BYTES = 32
 
-const joined = ({ current, former }: Secrets): Uint8Array => Uint8Array.from([...current, ...(former ?? [])])
+const packSecrets = ({ current, former }: Secrets): Uint8Array =>
+  Uint8Array.from([...current, ...(former ?? [])])
 
-function parted(bytes: Uint8Array | null): Secrets | null {
+function unpackSecrets(bytes: Uint8Array | null): Secrets | null {
   if (bytes === null || (bytes.length !== SECRET_BYTES && bytes.length !== 2 * SECRET_BYTES)) return null
   const former = bytes.length > SECRET_BYTES ? bytes.slice(SECRET_BYTES) : null
   return { current: bytes.slice(0, SECRET_BYTES), former }
@@ -47,7 +48,7 @@ function parted(bytes: Uint8Array | null): Secrets | null {
 export function serverSecretsOf(step: Step, plan: Plan): Secrets | null {
   const { state, crypto } = step
   const sealed = plan.secrets.find(({ node }) => node === state.id)?.sealed
-  return sealed === undefined ? null : parted(crypto.open(serversContext(state), sealed))
+  return sealed === undefined ? null : unpackSecrets(crypto.open(serversContext(state), sealed))
 }
 
 export function sealServerSecret(step: Step, plan: Plan, member: Member): SealedSecret | null {
@@ -58,7 +59,7 @@ export function sealServerSecret(step: Step, plan: Plan, member: Member): Sealed
 function sealedTo(step: Step, { id, sealKey }: Member, secrets: Secrets): SealedSecret {
   const { crypto, state } = step
   const entropy = drawSecret(step, `servers ${id}`)
-  return { node: id, sealed: crypto.seal(sealKey, serversContext(state), joined(secrets), entropy) }
+  return { node: id, sealed: crypto.seal(sealKey, serversContext(state), packSecrets(secrets), entropy) }
 }
 
 export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
@@ -93,7 +94,7 @@ export function agentSecretsOf(
   }
   const kept = state.durable.agentSecret
   if (kept === null) return NOTHING
-  const secrets = parted(crypto.open(agentsContext(state, kept.generation), kept.sealed))
+  const secrets = unpackSecrets(crypto.open(agentsContext(state, kept.generation), kept.sealed))
   if (secrets === null || kept.generation === agentGeneration) return secrets ?? NOTHING
   return kept.generation + 1 === agentGeneration ? { current: null, former: secrets.current } : NOTHING
 }
@@ -115,9 +116,9 @@ export function tellNetworkSecret(step: Step): void {
   if (plan === null || genesis === null || plan.agentGeneration === 0) return
   const generation = plan.agentGeneration
   const isKnown = hasNewest(state, plan)
-  const told = `${plan.era} ${generation} ${isKnown}`
-  if (state.lastOrders.network === told) return
-  state.lastOrders.network = told
+  const key = `${plan.era} ${generation} ${isKnown}`
+  if (state.lastOrders.network === key) return
+  state.lastOrders.network = key
   const secret = isKnown ? networkSecretOf(step, plan) : null
   const made = secret === null ? null : new Secret(secret)
   step.effects.push({ kind: 'network-secret', generation, genesis, secret: made })
@@ -163,7 +164,7 @@ export function handleSecretAsk(step: Step, from: NodeId, message: MessageOf<'se
   const sealed = crypto.seal(
     member.sealKey,
     agentsContext(state, generation),
-    joined(agentSecretsFrom(secrets, generation)),
+    packSecrets(agentSecretsFrom(secrets, generation)),
     drawSecret(step, `agents ${from}`),
   )
   send(step, from, { kind: 'secret', era: plan.era, generation, sealed })
@@ -174,7 +175,7 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
   const plan = planOf(state)
   const { era, generation, sealed } = message
   if (plan === null || era !== plan.era || generation !== plan.agentGeneration || !lacksSecret(state)) return
-  const isReadable = parted(crypto.open(agentsContext(state, generation), sealed)) !== null
+  const isReadable = unpackSecrets(crypto.open(agentsContext(state, generation), sealed)) !== null
   if (!plan.voters.includes(from) || !isReadable) {
     refuse(step, from, 'secret', 'not a server’s, or not sealed to this node')
     return

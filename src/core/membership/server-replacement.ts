@@ -94,7 +94,7 @@ export function tickMembership(step: Step): void {
   if (handsOver(step, plan)) return
   if (plan.act === null) {
     membership.removal = null
-    if (state.shutdown === null) keepServers(step, plan)
+    if (state.shutdown === null) reconcileServers(step, plan)
   } else if (plan.act.kind === 'remove') {
     driveRemoval(step, plan, plan.act)
   }
@@ -143,7 +143,7 @@ function watchDropped({ state, now }: Step, plan: Plan): void {
   }
 }
 
-function keepServers(step: Step, plan: Plan): void {
+function reconcileServers(step: Step, plan: Plan): void {
   const next = nextChange(step.state, plan, step.now)
   if (next === null || next.kind === 'wait') return
   if (next.kind !== 'promote') {
@@ -186,12 +186,12 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({
     id,
-    fault: removalError(state, plan, id, now),
+    error: removalError(state, plan, id, now),
   }))
-  const first = dead.find(({ fault }) => fault === null)
+  const first = dead.find(({ error }) => error === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
   // Wait until the etcd learner left by a failed join is removed. Starting another join would add a new learner.
-  return dead.some(({ fault }) => fault === LEARNER_PENDING) ? { kind: 'wait' } : null
+  return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
 /** Updates the plan for a server that etcd no longer lists. Waits first, since status reports may be outdated. */
@@ -251,10 +251,10 @@ function wantsAnother(plan: Plan, spares: number): boolean {
  */
 export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan): number {
   const isReturn = (line: Plan['history'][number] | undefined): boolean => line?.cause === 'readmitted'
-  const mornings = history.filter((line, i) => isReturn(line) && !isReturn(history[i - 1])).length
+  const returns = history.filter((line, i) => isReturn(line) && !isReturn(history[i - 1])).length
   return Math.max(
     replaceAfterMs,
-    Math.min(replaceAfterMs * REPLACE_BACKOFF_FACTOR ** mornings, REPLACE_BACKOFF_MAX_MS),
+    Math.min(replaceAfterMs * REPLACE_BACKOFF_FACTOR ** returns, REPLACE_BACKOFF_MAX_MS),
   )
 }
 
@@ -367,7 +367,7 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
     return
   }
   const removal = watchRemoval(step, plan, act)
-  if (mayStay(state, plan, act, removal, now)) {
+  if (shouldCancel(state, plan, act, removal, now)) {
     log(step, 'warn', 'server.stays', { node: act.node, attempt: act.attempt })
     propose(step, { kind: 'stay', node: act.node, attempt: act.attempt })
     return
@@ -389,8 +389,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
   const removal = known ?? { attempt, since: now, wasListed: false, unsafeSince: null }
   membership.removal = removal
   if (isListed(state, nameOf(plan, node))) removal.wasListed = true
-  const fault = removalError(state, plan, node, now)
-  if (fault === null || fault === LEARNER_PENDING) removal.unsafeSince = null
+  const error = removalError(state, plan, node, now)
+  if (error === null || error === LEARNER_PENDING) removal.unsafeSince = null
   else removal.unsafeSince ??= now
   return removal
 }
@@ -399,7 +399,7 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
  * Whether to cancel a removal that has become unsafe. If *b* fails while *a* is being removed, the quorum needs *a*,
  * and *a*'s disruption lock blocks the replacement of *b*. The removal is cancelled only if *a* is healthy (rule 6).
  */
-function mayStay(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
+function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal
   if (act.why === 'revoked' || unsafeSince === null || now - unsafeSince < REMOVAL_UNSAFE_MS) return false
   if (!isAlive(state, act.node, now)) return false

@@ -57,7 +57,7 @@ export function watchSilence(step: Step, plan: Plan): void {
   const { members } = silence
   if (now < silence.lookAt) return
   const missedMs = now - silence.lookAt
-  if (missedMs >= SILENT_MS) leaveOut(members, missedMs + MEMBERSHIP_MS)
+  if (missedMs >= SILENT_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
   silence.lookAt = after(step, MEMBERSHIP_MS)
   for (const { id } of plan.members) {
     // Downtime does not count during a cluster shutdown, or during the startup that follows it.
@@ -75,15 +75,15 @@ export function watchSilence(step: Step, plan: Plan): void {
     const there = new Set(plan.members.map(({ id }) => id))
     for (const id of members.keys()) if (!there.has(id)) members.delete(id)
   }
-  keep(step)
+  saveCounters(step)
 }
 
-function leaveOut(members: Map<NodeId, Silence>, ms: number): void {
+function excludeGap(members: Map<NodeId, Silence>, ms: number): void {
   if (ms > SILENCE_GAP_MAX_MS) members.clear()
   for (const [id, { since, seq }] of members) members.set(id, { since: millis(since + ms), seq })
 }
 
-function keep(step: Step): void {
+function saveCounters(step: Step): void {
   const { state, now, effects } = step
   const { silence } = state
   const { members } = silence

@@ -41,7 +41,7 @@ const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
 const GOES_DOWN = 0
 /** The fitness of a server whose Kubernetes is unhealthy. It is a last resort, since apps may still respond. */
 const IS_UP = 1
-const IS_WELL = 2
+const IS_HEALTHY = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
 
 interface AddressPromise {
@@ -155,8 +155,8 @@ function fitnessOf(state: NodeState, now: Millis): Fitness {
   if (leaves || isGoingDown(state)) return GOES_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return IS_UP
   // The lease holder gets a grace period, so that one slow API server response does not move the address.
-  const patience = heldUntil === null ? 0 : ADDRESS_LEASE_MS
-  return wellAt !== null && now <= wellAt + patience ? IS_WELL : IS_UP
+  const graceMs = heldUntil === null ? 0 : ADDRESS_LEASE_MS
+  return wellAt !== null && now <= wellAt + graceMs ? IS_HEALTHY : IS_UP
 }
 
 function noteVoters({ state, now }: Step): void {
@@ -179,7 +179,7 @@ const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 // --- requesting the lease --------------------------------------------------------------------------------
 
 /** The delay between the lease requests of successive servers, so that they rarely compete. */
-const TURN_MS = 200
+const STAGGER_MS = 200
 /** A margin that allows for the voters' reservations expiring at slightly different times. */
 const SPREAD_MS = 50
 /** The delay before retrying a failed lease request. Up to the same amount of jitter is added. */
@@ -197,11 +197,11 @@ function nextAskAt(state: NodeState, now: Millis): Millis {
   const { promise } = own
   if (promise?.to === state.id && own.granted.size > 0) return own.askAt
   const others = votersOf(state).filter((id) => state.links.has(id) && id !== promise?.to)
-  const turn = others.filter((id) => id < state.id).length
-  const freeAt = (promise?.until ?? own.votersSince) + SPREAD_MS + turn * TURN_MS
+  const rank = others.filter((id) => id < state.id).length
+  const freeAt = (promise?.until ?? own.votersSince) + SPREAD_MS + rank * STAGGER_MS
   const isFitter = promise !== null && promise.to !== state.id && fitness > promise.fitness
   const at = isFitter ? Math.min(promise.since, freeAt) : freeAt
-  return millis(Math.max(at + (IS_WELL - fitness) * FITTER_MS, own.askAt, own.askedAt + 1))
+  return millis(Math.max(at + (IS_HEALTHY - fitness) * FITTER_MS, own.askAt, own.askedAt + 1))
 }
 
 function ask(step: Step): void {
@@ -302,7 +302,7 @@ function answerTo(
   const { promise } = own
   const isKept = promise !== null && now < promise.until
   if (isKept && promise.to !== from) {
-    if (!givesWay(state, from, request) || !mayGrant(step, request)) return 'taken'
+    if (!yieldsTo(state, from, request) || !mayGrant(step, request)) return 'taken'
     release(step)
   }
   if (!mayGrant(step, request)) return 'refused'
@@ -313,7 +313,7 @@ function answerTo(
 }
 
 /** Whether to withdraw this server's vote for itself in favour of a better server, before it has the lease. */
-function givesWay({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
+function yieldsTo({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
   const { promise, heldUntil, dropping, askedAs } = address
   const isBefore = fitness === askedAs ? from < id : fitness > askedAs
   return promise?.to === id && heldUntil === null && dropping === null && isBefore
@@ -369,7 +369,7 @@ const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
 /** For this long after a server held the address, a machine that answers for it may still be that server. */
-const LATELY_MS = 60_000
+const RECENTLY_HELD_MS = 60_000
 
 /** Sends the lease state to the host. Every renewal must be sent, or the kernel removes the address. */
 function giveOrder(step: Step, address: string | null): void {
@@ -389,7 +389,7 @@ function giveOrder(step: Step, address: string | null): void {
   const isAwaited = own.dropping !== null && own.dropping > order.number
   if (isSame && address === order.address && !isAwaited) return
   if (address !== order.address) own.heldAt = null
-  const isNew = own.heldAt === null || now >= own.heldAt + LATELY_MS
+  const isNew = own.heldAt === null || now >= own.heldAt + RECENTLY_HELD_MS
   own.order = { number: order.number + 1, address, hold, isNew }
   if (held !== null && own.facts?.isSet === true) own.heldAt = now
   step.effects.push({ kind: 'address', order: own.order })

@@ -12,11 +12,14 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   const address = plan?.settings.address
   if (plan === null || address === undefined || !isServer(plan, state.id)) return []
   const { facts } = state.address
-  return [...(facts?.problems ?? []), ...(facts?.isLeased === true ? betweenLeases(state, address, now) : [])]
+  return [
+    ...(facts?.problems ?? []),
+    ...(facts?.isLeased === true ? dhcpPoolWarning(state, address, now) : []),
+  ]
 }
 
 /** Warns if the shared address lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
-function betweenLeases(state: NodeState, address: string, now: Millis): HostProblem[] {
+function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostProblem[] {
   // An IPv6 address gives NaN and skips the check, since IPv6 addresses are not assigned sequentially.
   const wanted = ipv4ToNumber(address)
   const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
