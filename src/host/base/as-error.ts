@@ -1,4 +1,4 @@
-/** Libraries may throw other values than errors. */
+/** Converts a thrown value to an Error, because libraries may throw other values. */
 export const asError = (error: unknown): Error => (error instanceof Error ? error : new Error(String(error)))
 
 export const stackOf = (error: unknown): string =>

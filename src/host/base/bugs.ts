@@ -1,4 +1,4 @@
-/** Shows exceptions in what only describes (core/status/guard.ts) as problems, and logs each once. */
+/** Reports exceptions caught in status and display code (core/status/guard.ts) as problems, and logs each once. */
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { redactedText } from '../../core/base/redact.ts'
@@ -11,7 +11,7 @@ export interface Bugs {
   problems(): HostProblem[]
 }
 
-/** A bug is shown for this long after it last happened: that of a page happens only when somebody looks. */
+/** How long a bug is reported after it last occurred. A dashboard bug occurs only while somebody views it. */
 export const BUG_SHOWN_MS = 10 * 60_000
 const TEXT_MAX = 300
 

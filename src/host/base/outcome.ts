@@ -1,6 +1,6 @@
 import * as z from 'zod'
 
-/** An answer that has these fields, or else tells a person why not. */
+/** Builds the schema of a result: either success with the given fields, or failure with a message and a hint. */
 export const outcomeOf = <Shape extends z.ZodRawShape, Config extends z.core.$ZodObjectConfig>(
   fields: z.ZodObject<Shape, Config>,
 ) =>

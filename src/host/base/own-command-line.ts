@@ -1,6 +1,6 @@
 /**
- * The command line that starts this program again. `process.execPath` may name only the loader of the
- * tarball's own C library.
+ * Builds the command line that re-executes muster. `process.execPath` is not enough: in the tarball it may be the
+ * dynamic loader of the bundled C library.
  */
 import { readFileSync } from 'node:fs'
 
@@ -9,6 +9,6 @@ export function ownCommandLine(): string[] {
     .split('\0')
     .slice(0, -1)
   const own = words.slice(0, words.length - (process.argv.length - 2))
-  // Found through our PATH, which the new process may lack.
+  // A bare program name was resolved through our PATH, which the new process may not have.
   return [node.includes('/') ? node : process.execPath, ...own]
 }

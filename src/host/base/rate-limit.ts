@@ -1,47 +1,48 @@
+/** Implements token bucket rate limiters. */
 import ipaddr from 'ipaddr.js'
 
 export class RateLimit {
   readonly #perSecond: number
   readonly #burst: number
-  #level: number
+  #tokens: number
   #at: number
 
   constructor(perSecond: number, burst: number, now: number) {
     this.#perSecond = perSecond
     this.#burst = burst
-    this.#level = burst
+    this.#tokens = burst
     this.#at = now
   }
 
   take(amount: number, now: number): boolean {
     this.#fill(now)
-    if (this.#level < amount) return false
-    this.#level -= amount
+    if (this.#tokens < amount) return false
+    this.#tokens -= amount
     return true
   }
 
-  /** May go into debt. @returns milliseconds until it is paid */
+  /** Takes tokens even if the balance goes negative. Returns the milliseconds until it is back at zero. */
   spend(amount: number, now: number): number {
     this.#fill(now)
-    this.#level -= amount
-    return this.#level >= 0 ? 0 : Math.ceil((-this.#level / this.#perSecond) * 1_000)
+    this.#tokens -= amount
+    return this.#tokens >= 0 ? 0 : Math.ceil((-this.#tokens / this.#perSecond) * 1_000)
   }
 
   isFull(now: number): boolean {
     this.#fill(now)
-    return this.#level >= this.#burst
+    return this.#tokens >= this.#burst
   }
 
   #fill(now: number): void {
-    this.#level = Math.min(this.#burst, this.#level + ((now - this.#at) / 1_000) * this.#perSecond)
+    this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#at) / 1_000) * this.#perSecond)
     this.#at = now
   }
 }
 
-/** A joining rack needs tens, a flood sends thousands. */
+/** The message rate limit per peer. Joining a rack of machines needs tens per second; a flood sends thousands. */
 export const MESSAGES_PER_SECOND = 500
 const MESSAGES_BURST = 1_000
-/** The burst holds a thousand nodes' records; then the peer is slowed down. */
+/** The bandwidth limit per peer. The burst is large enough for the records of a thousand nodes. */
 const BYTES_PER_SECOND = 8 * 1024 * 1024
 export const BYTES_BURST = 16 * 1024 * 1024
 
@@ -55,9 +56,9 @@ export const limitsOfPeer = (now: number): PeerLimits => ({
   bytes: new RateLimit(BYTES_PER_SECOND, BYTES_BURST, now),
 })
 
-/** Whom an address stands for, one home or office: its IPv4 address or its IPv6 /64. */
+/** Returns the key that identifies one home or office for rate limiting: its IPv4 address or IPv6 /64. */
 export function rateLimitKey(address: string): string {
-  // `fe80::1%br-lan` names the interface, and ipaddr.js throws at the hyphen.
+  // Strip the IPv6 zone, because ipaddr.js throws on the hyphen in `fe80::1%br-lan`.
   const plain = address.replace(/%.*/, '')
   if (!ipaddr.isValid(plain)) return ''
   const ip = ipaddr.process(plain)
@@ -76,12 +77,12 @@ export class KeyedRateLimits {
     this.#burst = burst
   }
 
-  take(asker: string, now: number): boolean {
+  take(key: string, now: number): boolean {
     if (this.#all.size >= KEYS_MAX) {
       for (const [other, budget] of this.#all) if (budget.isFull(now)) this.#all.delete(other)
     }
-    const budget = this.#all.get(asker) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    if (this.#all.size < KEYS_MAX) this.#all.set(asker, budget)
+    const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
+    if (this.#all.size < KEYS_MAX) this.#all.set(key, budget)
     return budget.take(1, now)
   }
 }

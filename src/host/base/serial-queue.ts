@@ -1,8 +1,8 @@
-/** Runs jobs one at a time, in the order in which they came. A job that fails does not hold up the next. */
+/** Runs jobs one at a time in FIFO order. A failed job does not block the next. */
 export class SerialQueue {
   #last: Promise<void> = Promise.resolve()
 
-  /** The job never begins within this call, so the caller's own code runs to its end first. */
+  /** Queues a job. The job never starts synchronously, even if the queue is empty. */
   run<T>(job: () => T | Promise<T>): Promise<T> {
     const result = this.#last.then(() => job())
     this.#last = result.then(

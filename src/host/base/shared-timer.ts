@@ -1,11 +1,11 @@
 /**
- * One timer for all polls, because waking the CPU costs more than most of them. Those nearly due run early
- * when the daemon is awake anyway.
+ * Runs all periodic polls from one timer, because a CPU wakeup costs more than most polls. Polls that are nearly due
+ * run early if the daemon is already awake.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const ROUND_MS = 1_000
-/** Earliest time after a round for the next. */
+/** The minimum time between two rounds of polls. */
 const EARLY_MS = 700
 
 interface Poll {
@@ -31,11 +31,11 @@ function round(): void {
   }
 }
 
-/** Polls with the same interval run together. */
+/** Aligns the next due time to a multiple of the interval, so that polls with equal intervals run together. */
 const nextAt = (now: number, everyMs: number): number =>
   everyMs <= ROUND_MS ? now : Math.round(now / everyMs + 1) * everyMs
 
-/** @param everyMs a second or more, kept roughly */
+/** Calls `take` roughly every `everyMs` (at least a second). Returns a function that cancels the poll. */
 export const pollEvery = (everyMs: number, take: () => void): (() => void) =>
   add({ everyMs, take, dueAt: nextAt(performance.now(), everyMs) })
 
@@ -51,7 +51,7 @@ function add(poll: Poll): () => void {
   }
 }
 
-/** Give or take half a second. */
+/** Sleeps on the shared timer, with an accuracy of about half a second. Resolves early on abort. */
 export async function coalescedSleep(ms: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return
   if (ms < ROUND_MS) {
@@ -70,6 +70,6 @@ export async function coalescedSleep(ms: number, signal: AbortSignal): Promise<v
 export function runDuePolls(): void {
   if (performance.now() - roundAt < EARLY_MS) return
   roundAt = performance.now()
-  // A failing poll must not break the caller.
+  // Run the polls in a microtask, so that an exception does not reach the caller.
   queueMicrotask(round)
 }

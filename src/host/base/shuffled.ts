@@ -1,4 +1,4 @@
-/** Fisher–Yates, so that not all ask the same peer first. */
+/** Returns a shuffled copy (Fisher–Yates). Used so that machines do not all query the same peer first. */
 export function shuffled<T>(items: readonly T[]): T[] {
   const all = [...items]
   for (let i = all.length - 1; i > 0; i--) {

@@ -1,6 +1,6 @@
-/** Limits how much work runs at once. The rest waits, in the order in which it came. */
-export function turnsFor(most: number): <T>(work: () => Promise<T>) => Promise<T> {
-  let free = most
+/** Returns a function that runs at most `concurrency` jobs at once. Further jobs wait in FIFO order. */
+export function turnsFor(concurrency: number): <T>(work: () => Promise<T>) => Promise<T> {
+  let free = concurrency
   const waiting: (() => void)[] = []
   return async (work) => {
     if (free > 0) free -= 1

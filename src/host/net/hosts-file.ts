@@ -1,9 +1,9 @@
 /**
- * Writes the machines' names into /etc/hosts, which the C library, systemd-resolved, Go and musl all read,
- * without changing how other names are resolved.
+ * Writes the machines' names into /etc/hosts. glibc, systemd-resolved, Go and musl all read that file, and the
+ * resolution of other names is not affected.
  *
- * Each line ends with the mesh interface, so muster finds it wherever a person moves it, and a reset needs no
- * configuration:
+ * Each line ends with the name of the mesh interface, so muster finds its lines even if they were moved, and a reset
+ * needs no configuration:
  *
  *     10.86.0.2 rack-2.shop-12.muster # muster0
  */
@@ -19,20 +19,20 @@ export const HOSTS_FILE = '/etc/hosts'
 export function withNames(text: string, interfaceName: string, names: readonly MeshName[]): string {
   const others = text
     .split('\n')
-    .filter((line) => !isOf(interfaceName, line))
+    .filter((line) => !isManagedLine(interfaceName, line))
     .join('\n')
   if (names.length === 0) return others
   const gap = others === '' || others.endsWith('\n') ? '' : '\n'
   return `${others}${gap}${names.map(({ name, address }) => `${address} ${name} # ${interfaceName}\n`).join('')}`
 }
 
-/** cloud-init, Puppet and others change the spacing. */
-function isOf(interfaceName: string, line: string): boolean {
+/** Whether muster wrote this line for the interface. Ignores spacing, which cloud-init and Puppet change. */
+function isManagedLine(interfaceName: string, line: string): boolean {
   const [entry = '', ...comment] = line.split('#')
   return comment.join('#').trim() === interfaceName && entry.trimEnd().endsWith('.muster')
 }
 
-/** Then the next poll has to do. */
+/** The maximum number of write attempts when other programs modify the file. The next poll tries again. */
 const TRIES_MAX = 5
 
 /** Another program wrote the file since we read it, as cloud-init does at boot. */
@@ -42,7 +42,7 @@ class ChangedError extends Error {
   }
 }
 
-/** Never overwrites a concurrent change. @returns whether anything differed */
+/** Updates muster's lines in the hosts file without losing concurrent edits. Returns whether it changed. */
 export async function writeHostNames(
   path: string,
   interfaceName: string,
@@ -50,49 +50,49 @@ export async function writeHostNames(
 ): Promise<boolean> {
   for (let tries = 1; ; tries++) {
     try {
-      return await tryToKeep(path, interfaceName, names)
+      return await tryWrite(path, interfaceName, names)
     } catch (error) {
-      // ENOENT: another muster took our temporary file, as in containers that share /etc.
+      // ENOENT means that another muster renamed our temporary file, as happens in containers that share /etc.
       const isChanged = error instanceof ChangedError || ['EEXIST', 'ENOENT'].includes(errorCode(error) ?? '')
       if (!isChanged || tries === TRIES_MAX) throw error
     }
   }
 }
 
-async function tryToKeep(path: string, interfaceName: string, names: readonly MeshName[]): Promise<boolean> {
+async function tryWrite(path: string, interfaceName: string, names: readonly MeshName[]): Promise<boolean> {
   const before = await fileFingerprint(path)
   const text = await readText(path)
   const wanted = withNames(text ?? '', interfaceName, names)
   if (wanted === (text ?? '')) return false
   if (text === null) {
-    // Fails on a dangling symbolic link.
+    // The flag `wx` also makes the write fail on a dangling symbolic link.
     await writeFile(path, wanted, { flag: 'wx', mode: 0o644 })
     return true
   }
   // Write the target of a symbolic link, and keep the link.
   const target = await realpath(path)
-  const insist = async (): Promise<void> => {
+  const assertUnchanged = async (): Promise<void> => {
     if ((await fileFingerprint(path)) !== before) throw new ChangedError(path)
   }
   try {
-    await replaceWhole(target, `.hosts.${interfaceName}`, wanted, insist)
+    await replaceAtomically(target, `.hosts.${interfaceName}`, wanted, assertUnchanged)
   } catch (error) {
     // In a container the file is a mount, which cannot be replaced.
     if (!['EBUSY', 'EROFS'].includes(errorCode(error) ?? '')) throw error
-    await insist()
+    await assertUnchanged()
     await overwrite(target, wanted)
   }
   return true
 }
 
-/** Changes with every write; empty where there is no file. */
+/** Returns a string that changes whenever the file is written. It is empty if the file does not exist. */
 export const fileFingerprint = (path: string): Promise<string> =>
   stat(path).then(
     ({ ino, size, mtimeMs, ctimeMs }) => [ino, size, mtimeMs, ctimeMs].join(),
     () => '',
   )
 
-/** One character per byte preserves any encoding. */
+/** Latin-1 maps each byte to one character, so text in any encoding survives a read and write. */
 const ENCODING = 'latin1'
 
 const readText = (path: string): Promise<string | null> =>
@@ -101,34 +101,34 @@ const readText = (path: string): Promise<string | null> =>
     throw error
   })
 
-/** Atomic, even in a power cut. @param insist throws if the file has changed since it was read */
-async function replaceWhole(
+/** Replaces the file atomically and durably. `assertUnchanged` is called just before the rename. */
+async function replaceAtomically(
   path: string,
   name: string,
   text: string,
-  insist: () => Promise<void>,
+  assertUnchanged: () => Promise<void>,
 ): Promise<void> {
-  const beside = join(dirname(path), name)
+  const temporary = join(dirname(path), name)
   try {
     // A copy keeps owner, mode and SELinux label. Without `cp` the file gets the defaults.
-    await execa('cp', ['-a', path, beside], { reject: false, stdio: 'ignore' })
-    const file = await open(beside, 'w', 0o644)
+    await execa('cp', ['-a', path, temporary], { reject: false, stdio: 'ignore' })
+    const file = await open(temporary, 'w', 0o644)
     try {
       await file.writeFile(text, ENCODING)
       await file.sync()
     } finally {
       await file.close()
     }
-    await insist()
-    await rename(beside, path)
+    await assertUnchanged()
+    await rename(temporary, path)
   } catch (error) {
-    await rm(beside, { force: true }).catch(() => undefined)
+    await rm(temporary, { force: true }).catch(() => undefined)
     throw error
   }
   await syncDirectory(dirname(path))
 }
 
-/** muster's lines come last, so all others are rewritten unchanged, and are never missing. */
+/** Overwrites the file in place and truncates afterwards, so that readers never miss the non-muster lines. */
 async function overwrite(path: string, text: string): Promise<void> {
   const file = await open(path, 'r+')
   try {

@@ -1,14 +1,14 @@
-/** Whether packets reach a machine: its kernel refuses if no program listens. Silence means a firewall. */
+/** Tests whether packets reach a machine. A refusal from its kernel proves it; no reply suggests a firewall. */
 import { createSocket } from 'node:dgram'
 import { createConnection } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Longer than any round trip. */
+/** The timeout for one probe, which is longer than any expected round trip. */
 const ANSWER_MS = 1_000
-/** A datagram or its answer may get lost. */
+/** Probes are repeated because a datagram or its reply may be lost. */
 const TRIES = 3
 
-/** @param port on which nothing listens */
+/** Sends datagrams to a closed UDP port, and returns whether "port unreachable" came back. */
 export async function isUdpRefused(address: string, port: number, bytes = 6): Promise<boolean> {
   const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4')
   const refused = new Promise<true>((resolve) => {
@@ -29,7 +29,7 @@ export async function isUdpRefused(address: string, port: number, bytes = 6): Pr
   }
 }
 
-/** Even by refusing, but not by a firewall's rejection. */
+/** Whether the machine accepts or refuses a TCP connection. A timeout or "host prohibited" does not count. */
 export const answersTcp = async (address: string, port: number): Promise<boolean> =>
   (await probeTcp(address, port)) !== null
 

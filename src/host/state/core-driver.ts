@@ -1,7 +1,6 @@
 /**
- * The loop between the core and this machine: events in, effects out. It decides nothing.
- * Persist, then send: each batch of events writes the newest state once, and only after fsync do messages and
- * orders go out.
+ * Runs the event loop that feeds events to the pure core and performs the resulting effects. Each batch of events saves
+ * the newest state once, and messages and other effects follow only after fsync.
  */
 import { performance } from 'node:perf_hooks'
 import type { Crypto } from '../../core/base/crypto.ts'
@@ -64,7 +63,7 @@ import { dropSuperseded, refusalWhileDiskFull, saveUntilDone } from './disk-full
 type NetworkSecret = Extract<Effect, { kind: 'network-secret' }>
 
 export interface CoreHost {
-  /** Resolves after fsync. */
+  /** Saves the durable state, and resolves after fsync. */
   save(durable: Durable): Promise<void>
   send(to: NodeId, bytes: Uint8Array): void
   dial(peer: NodeId, addresses: readonly string[]): void
@@ -75,30 +74,30 @@ export interface CoreHost {
   orderManifests(order: ManifestsOrder): void
   orderAddress(order: AddressOrder): void
   orderFailover(order: FailoverOrder): void
-  /** After PROBE_MS. */
+  /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletSilent(address: string): Promise<boolean>
-  /** The apps that lack replicas; null if Kubernetes does not say. */
+  /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
-  /** This machine's turn in `muster run --all`; null when over. */
+  /** Starts this machine's step of `muster run --all`. Null means that the step is over. */
   orderGuardedCommand(order: GuardedCommandOrder | null): void
-  /** Reports when this process is gone. */
+  /** Watches a guarded command's process, and reports to the core when it has exited. */
   watchGuardedCommand(process: string): void
-  /** To notice at the next start that the disk was moved. */
+  /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
   keepSigns(signs: HardwareIds): void
   keepSilence(silence: KeptSilence): void
   saveFounderLevels(levels: FounderLevels): Promise<void>
-  /** Each call replaces the list. */
+  /** Blocks connections with revoked peers. Each call replaces the previous list. */
   shun(peers: readonly NodeId[]): void
-  /** The token was rotated. */
+  /** Switches the network to a new secret after a token rotation. */
   renewNetwork(made: Omit<NetworkSecret, 'kind'>): void
-  /** Only those that the core does not see. */
+  /** Returns the host's problems that the core does not already know about. */
   problems(): readonly HostProblem[]
   readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
   readonly bugs: Bugs
-  /** A bug: the core's state cannot be trusted, so the process must exit. */
+  /** Called on an unexpected exception. The core's state can no longer be trusted, so the process must exit. */
   failed(error: unknown): void
 }
 
@@ -107,31 +106,31 @@ export interface CoreDriver {
   receive(from: NodeId, bytes: Uint8Array): void
   status(): StatusDocument
   history(): HistoryEntry[]
-  /** As people wrote them. `before`: the k3s or k0s settings that a rollout is replacing. */
+  /** Returns the settings as operators wrote them. `before` has the k3s or k0s settings that a rollout replaces. */
   settings(): {
     readonly index: number
     readonly settings: ClusterSettings
     readonly before: KubernetesSettings | null
   } | null
-  /** The newest certified one. */
+  /** Returns the newest certified plan. */
   plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
-  /** Must be cheap: called for every chunk of a download. */
+  /** Whether the node is in the plan. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
-  /** Only servers: manifests may hold Secrets, and the token alone makes an agent. */
+  /** Only servers may fetch manifests: they can contain Secrets, and anyone with the token can become an agent. */
   mayHaveManifests(id: NodeId): boolean
-  /** The machines that its words name; none if one is unknown. */
+  /** Returns the machines that a command's arguments name, or none if any name is unknown. */
   targetsOf(command: Command): readonly NodeId[]
-  /** In bounded time. */
+  /** Submits a command to the cluster. The promise resolves within a bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer>
-  /** Who survives, and which era could begin? */
+  /** Prepares disaster recovery: finds the surviving machines and proposes a new cluster generation. */
   survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
-  /** Agrees to a survey's era. */
+  /** Accepts the new cluster generation (`era`) that `survey` proposed. */
   recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
-  /** Resolves once out of the plan, or after a timeout. */
+  /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
-  /** Null unless a person has removed this node for a factory reset. */
+  /** Returns the plan's reset marker for this node, or null unless an operator removed it for a factory reset. */
   resetMark(): string | null
   era(): GenerationRoot | null
   stop(): Promise<void>
@@ -141,11 +140,11 @@ export interface CommandIssuer {
   readonly who: string
   readonly why: string | null
   readonly operator: SignedCommand | null
-  /** For a command that may be submitted twice. */
+  /** The key that deduplicates a command that may be submitted twice. */
   readonly once?: IdempotencyKey
 }
 
-/** A command waits to start under an act. */
+/** Describes a guarded command that is ready to start under the disruption lock. */
 export interface GuardedCommandBegin {
   readonly attempt: number
   /** PID and start time (guarded-commands/process-identity.ts). */
@@ -153,16 +152,16 @@ export interface GuardedCommandBegin {
   readonly reboots: boolean
 }
 
-/** setTimeout overflows at 2^31 ms. */
+/** Caps the loop's sleep, because setTimeout overflows at 2^31 ms. */
 const SLEEP_MAX_MS = 60_000
-/** Callers within this time share a status document. */
-const MOMENT_MS = 50
+/** How long a status document is cached. */
+const STATUS_CACHE_MS = 50
 /** A timer this late means that the process was suspended or busy. */
 const LATE_MS = 100
-/** One round trip and two writes, even on slow SD cards. */
+/** The timeout for leaving the cluster, enough for one round trip and two disk writes even on slow SD cards. */
 const LEAVE_MS = 5_000
-const LEAVE_LOOK_MS = 50
-/** Bounds how long an answer waits. */
+const LEAVE_POLL_MS = 50
+/** The maximum number of events per batch, which bounds how long a reply is delayed. */
 const BATCH_MAX = 256
 
 const STOPPED = no(
@@ -179,19 +178,19 @@ const UNSURVEYED: RecoverySurvey = {
 
 const clock = (): Millis => millis(Math.round(performance.now()))
 
-/** Smaller differences would make the shown times flicker. */
+/** Wall clock changes smaller than this are ignored, so that displayed times do not flicker. */
 const CLOCK_SET_MS = 1_000
 
 /**
- * Without a clock battery, a machine learns the time from the network: all that began before would seem to
- * have lasted for years.
+ * Updates the wall clock offset after a clock step. A machine without an RTC battery gets the time from the network,
+ * and anything that began before that would otherwise appear to have lasted for years.
  */
 function noteWallClock(state: NodeState): void {
   const wallOffsetMs = Date.now() - clock()
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-/** Bugs come last, because making the status may find one. */
+/** Builds the status document. Caught bugs are appended last, because building the status may trigger one. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })
@@ -204,7 +203,7 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
   const first = start(crypto, clock(), given)
   const { state } = first
-  // First: the host then opens its network, and must not use a rotated token.
+  // Apply a rotated token synchronously, because the host opens the network next and must not use the old token.
   for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
   const queue: Event[] = []
   const asked = new Map<string, (answer: CommandAnswer) => void>()
@@ -221,16 +220,16 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
   ]
   let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
-  let lookedAt = clock()
-  /** Problems get their time even if nobody asks for the status. */
-  const lookAtHost = (now: Millis): void => {
-    if (now - lookedAt < PROBLEMS_MS) return
-    lookedAt = now
+  let trackedAt = clock()
+  /** Records when each host problem began, even if nobody requests the status. */
+  const trackHostProblems = (now: Millis): void => {
+    if (now - trackedAt < PROBLEMS_MS) return
+    trackedAt = now
     noteHostProblems(state.since, [...hostProblems(), ...bugs.problems()], now)
   }
 
   const handle = (event: Event): void => {
-    // The queue stands still. Senders repeat dropped messages.
+    // While saving fails, no events are processed. Drop messages to bound the queue; their senders retransmit.
     if (storeProblem !== null && event.kind === 'message') return
     if (storeProblem !== null) dropSuperseded(queue, event)
     queue.push(event)
@@ -254,7 +253,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (queue.length === 0) await nextEvent()
       const effects: Effect[] = []
       const now = clock()
-      lookAtHost(now)
+      trackHostProblems(now)
       noteWallClock(state)
       const batch = queue.splice(0, BATCH_MAX)
       shown = null
@@ -272,7 +271,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const done = (): void => {
         wake = null
         clearTimeout(timer)
-        // After a suspension the sockets still hold others' answers: let Node read those before timers fire.
+        // After the process was suspended, let Node read the replies waiting in its sockets before timeouts expire.
         if (clock() - at < LATE_MS) resolve()
         else setImmediate(resolve)
       }
@@ -301,7 +300,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
       machine.count('store.failed')
       storeProblem = problem
-      lookAtHost(clock())
+      trackHostProblems(clock())
       const step = { now: clock(), crypto, state, effects: [], dirty: false }
       const order = rollbackWhileDiskFull(step, since, queue)
       if (order !== null) machine.orderOs(order)
@@ -435,7 +434,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     },
     status: () => {
       const now = clock()
-      if (shown !== null && now - shown.at < MOMENT_MS) return shown.status
+      if (shown !== null && now - shown.at < STATUS_CACHE_MS) return shown.status
       noteWallClock(state)
       shown = { at: now, status: statusWithBugs(state, bugs, hostProblems()) }
       return shown.status
@@ -479,7 +478,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       handle({ kind: 'leave' })
       const until = clock() + LEAVE_MS
       while (running && departureOf(state) === undefined && clock() < until)
-        await new Promise((resolve) => setTimeout(resolve, LEAVE_LOOK_MS))
+        await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_MS))
     },
     resetMark: () => {
       const plan = planOf(state)
@@ -498,7 +497,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   }
 }
 
-/** For a node that lost its state (rule 2): answers people, and writes nothing. */
+/** Starts a driver for a node that lost its state (rule 2). It serves status, refuses commands and writes nothing. */
 export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), given)
   const refused = given.damaged ?? { message: STOPPED.message, hint: '' }

@@ -1,26 +1,26 @@
-/** The core for other parts. They exist first, and their events are queued. */
+/** Gives components that start before the core access to it, and queues their events until it has started. */
 
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { Event } from '../../core/events.ts'
 import type { CoreDriver } from './core-driver.ts'
 
 export class CoreHandle {
-  readonly #first: ClusterSettings
-  readonly #kept: Event[] = []
+  readonly #initialSettings: ClusterSettings
+  readonly #queued: Event[] = []
   #driver: CoreDriver | null = null
 
   constructor(first: ClusterSettings) {
-    this.#first = first
+    this.#initialSettings = first
   }
 
   readonly report = (event: Event): void => {
-    if (this.#driver === null) this.#kept.push(event)
+    if (this.#driver === null) this.#queued.push(event)
     else this.#driver.handle(event)
   }
 
   start(driver: CoreDriver): void {
     this.#driver = driver
-    for (const event of this.#kept.splice(0)) driver.handle(event)
+    for (const event of this.#queued.splice(0)) driver.handle(event)
   }
 
   get driver(): CoreDriver {
@@ -33,6 +33,6 @@ export class CoreHandle {
   }
 
   settings(): ClusterSettings {
-    return this.planned()?.settings ?? this.#first
+    return this.planned()?.settings ?? this.#initialSettings
   }
 }

@@ -1,6 +1,6 @@
 /**
- * While its disk takes no write, a daemon may not act on what it could forget: it sends nothing, drops
- * messages, refuses commands, and tries to save again.
+ * Handles a state disk that cannot be written. The daemon must not act on state that it could lose, so it sends
+ * nothing, drops messages, refuses commands and keeps retrying the save.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -8,7 +8,7 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Event } from '../../core/events.ts'
 
-/** A person frees a full disk in minutes. */
+/** The retry interval for saving the state, so that the daemon resumes soon after an operator frees space. */
 const SAVE_RETRY_MS = 1_000
 
 /** Resolves when the state is on the disk, or the daemon stops. */
@@ -28,7 +28,7 @@ export async function saveUntilDone(
   }
 }
 
-/** After a wait of weeks, a command would run when nobody expects it. */
+/** Builds the error for commands during a disk failure. A queued command could run unexpectedly weeks later. */
 export const refusalWhileDiskFull = ({
   message,
   hint,
@@ -37,14 +37,14 @@ export const refusalWhileDiskFull = ({
   hint: `${hint}; or run the command on another server`,
 })
 
-/** A disk may be full for weeks, and such events come all the time. */
+/** Removes the queued event that `newer` supersedes, so that the queue stays bounded while the disk is full. */
 export function dropSuperseded(queue: Event[], newer: Event): void {
   const subject = subjectOf(newer)
   const at = subject === null ? -1 : queue.findIndex((each) => subjectOf(each) === subject)
   if (at >= 0) queue.splice(at, 1)
 }
 
-/** What the event tells completely; null where each one counts. */
+/** Returns a key under which only the latest event matters, or null if every event of this kind must be kept. */
 function subjectOf(event: Event): string | null {
   switch (event.kind) {
     case 'connected':

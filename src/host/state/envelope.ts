@@ -1,14 +1,14 @@
 /**
- * Header of muster's files. All versions have this layout, with big-endian numbers:
+ * Adds and verifies the header of muster's binary files. All versions use this layout, with big-endian numbers:
  *
- *     magic (8 bytes) ‖ version (4) ‖ body length (4) ‖ SHA-256 of all that and the body (32) ‖ body
+ *     magic (8 bytes) ‖ version (4) ‖ body length (4) ‖ SHA-256 of the preceding fields and the body (32) ‖ body
  */
 import { createHash, timingSafeEqual } from 'node:crypto'
 
 const MAGIC_LENGTH = 8
 const PREFIX_LENGTH = MAGIC_LENGTH + 8
 const HEADER_LENGTH = PREFIX_LENGTH + 32
-/** Sixteen times the largest plan: 4,096 nodes at 1 KiB. */
+/** The body size limit, which is sixteen times the largest plan (4,096 nodes at 1 KiB each). */
 const BODY_MAX = 64 * 1024 * 1024
 export const FILE_MAX = HEADER_LENGTH + BODY_MAX
 

@@ -1,11 +1,9 @@
-/**
- * Whether a directory survives a reboot: a node that forgets its state must not found, vote or join (rule 2).
- */
+/** Detects a state directory that a reboot would erase. Such a node must not bootstrap, vote or join (rule 2). */
 import { existsSync, readFileSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { mountOf, parseMountInfo } from '../base/files/mounts.ts'
 
-/** From Kairos without persistent storage. */
+/** The marker files of the Kairos boot modes that have no persistent storage. */
 const MODES: readonly (readonly [file: string, what: string])[] = [
   ['run/cos/live_mode', 'this is a live system'],
   ['run/cos/recovery_mode', 'this is the recovery system'],
@@ -25,7 +23,7 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
   if (LIVE_BOOT.test(read(join(root, 'proc/cmdline'))))
     return `${mount.point} is the overlay of a live system`
   const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
-  // A container does not see the overlay's upper directory, but its host usually keeps it.
+  // A container cannot see its overlay's upper directory. Assume that the host stores it persistently.
   return upper !== null && upper.point !== '/' && VOLATILE.has(upper.type)
     ? `${mount.point} is an overlay whose changes are kept in a ${upper.type}`
     : null

@@ -1,6 +1,6 @@
 /**
- * Stores the founders' format levels during bootstrap (core/consensus/level.ts). They have a file of their own because
- * earlier releases reject a state file with an unknown key.
+ * Stores the format levels of the machines that bootstrap the cluster (core/consensus/level.ts). The levels have their
+ * own file because earlier releases reject a state file with an unknown key.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { storeErrorOf } from './store-errors.ts'
 
 const FILE = 'founder-levels.json'
 
-/** If the file is missing or damaged, no level is known. */
+/** Returns the stored format levels, or none if the file is missing or damaged. */
 export function readFounderLevels(directory: string): FounderLevels {
   try {
     return founderLevelsSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))

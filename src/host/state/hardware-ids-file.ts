@@ -1,6 +1,6 @@
 /**
- * Identifies the machine that created the state (core/membership/hardware-ids.ts). From format level 16
- * on they are in the state itself.
+ * Stores the hardware IDs of the machine that created the state (core/membership/hardware-ids.ts). From format level 16
+ * on, the IDs are part of the state file.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { writeDurably } from '../base/files/durable-file.ts'
 
 const FILE = 'machine.json'
 
-/** Null if missing or damaged: no check. */
+/** Returns the stored hardware IDs. If the file is missing or damaged, returns null and the check is skipped. */
 export function readKnownSigns(directory: string): HardwareIds | null {
   try {
     return hardwareIdsSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
@@ -18,5 +18,5 @@ export function readKnownSigns(directory: string): HardwareIds | null {
   }
 }
 
-export const keepSigns = (directory: string, signs: HardwareIds): Promise<void> =>
-  writeDurably(join(directory, FILE), JSON.stringify(signs))
+export const keepSigns = (directory: string, ids: HardwareIds): Promise<void> =>
+  writeDurably(join(directory, FILE), JSON.stringify(ids))

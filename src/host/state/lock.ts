@@ -1,6 +1,6 @@
 /**
- * One daemon per state directory, by flock(2): the kernel releases the lock however its holder ends. Node
- * cannot call it, but the tool `flock` locks an inherited descriptor.
+ * Locks the state directory with flock(2), so that only one daemon uses it. The kernel releases the lock even after a
+ * crash. Node has no flock binding, so the `flock` program locks an inherited descriptor.
  */
 import { spawn } from 'node:child_process'
 import { closeSync, constants, ftruncateSync, openSync, readSync, writeSync } from 'node:fs'
@@ -61,7 +61,7 @@ async function flock(fd: number): Promise<boolean> {
   )
 }
 
-/** For messages only. */
+/** Reads the lock holder's PID, which is used only in error messages. */
 function readHolder(fd: number): number | null {
   const bytes = Buffer.alloc(16)
   const length = readSync(fd, bytes, 0, bytes.length, 0)
@@ -74,6 +74,6 @@ function writeHolder(fd: number): void {
     ftruncateSync(fd)
     writeSync(fd, `${process.pid}\n`, 0)
   } catch {
-    // A full disk. The lock works without the PID.
+    // The disk is probably full. The lock works without the PID.
   }
 }

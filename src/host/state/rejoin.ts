@@ -1,10 +1,10 @@
 /**
- * What a machine keeps of its cluster through a factory reset: the newest token, pinned. The one in its cloud-config
- * admits nobody after a rotation, and with `--expect 1` it would found a second cluster.
+ * Preserves the newest token, pinned to the cluster, across a factory reset. The token in the cloud-config is invalid
+ * after a rotation, and with `--expect 1` it would form a second cluster.
  *
- *     /oem/muster-cluster    kept up to date, because a reset from the boot menu runs without muster
- *     /oem/muster-rejoin     the same, left by a reset for the new machine
- *     STATE/rejoin           where that moves it, so that `muster reset` goes back to the configured token
+ *     /oem/muster-cluster    always kept current, because a reset from the boot menu runs without muster
+ *     /oem/muster-rejoin     a copy that the factory reset leaves for the next boot
+ *     STATE/rejoin           where the daemon moves that copy, so that `muster reset` returns to the configured token
  */
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
@@ -18,7 +18,7 @@ export const REJOIN_FILE = 'oem/muster-rejoin'
 const IN_STATE = 'rejoin'
 
 const rejoinSchema = z.object({
-  /** The hash of the configured token. If a person has written another one there since, that counts. */
+  /** The hash of the configured token. If an operator has since configured another token, the new one wins. */
   insteadOf: z.string(),
   token: z.string(),
 })
@@ -31,11 +31,11 @@ export const rejoinText = (configured: Token, pinned: Token): string =>
 interface Machine {
   readonly root: string
   readonly stateDirectory: string
-  /** It has stored no state yet. */
+  /** Whether the machine has not saved any state yet. */
   readonly isNew: boolean
 }
 
-/** Null if the configured token counts. */
+/** Returns the token preserved across a factory reset, or null if the configured token applies. */
 export async function rejoinToken(
   configured: Token,
   { root, stateDirectory, isNew }: Machine,

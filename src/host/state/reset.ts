@@ -1,7 +1,4 @@
-/**
- * `muster reset`: moves the whole state directory, datastore included, into a subdirectory. Nothing is
- * deleted (rule 8).
- */
+/** Implements `muster reset`: moves all state, including the datastore, to a subdirectory. Deletes nothing (rule 8). */
 import { mkdir, readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
@@ -17,8 +14,8 @@ export interface ResetOutcome {
 }
 
 /**
- * Can be repeated after an error.
- * @param before runs first, under the lock; if it throws, nothing moves
+ * Moves the content of the state directory aside. It is safe to run again after an error.
+ * @param before runs first, under the lock; if it throws, nothing is moved
  */
 export async function resetDirectory(
   directory: string,
@@ -50,8 +47,8 @@ export async function resetDirectory(
 const ASIDE = 'aside-'
 
 /**
- * State first, then identity: after a crash in between, whichever is left blocks the node, and so does a
- * datastore's data without them.
+ * The state file is moved first, then the identity, then the rest. After a crash at any point, the leftover identity or
+ * datastore blocks the node, so it cannot run half reset.
  */
 const ORDER = [STATE_FILE, IDENTITY_FILE]
 

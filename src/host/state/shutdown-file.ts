@@ -1,6 +1,6 @@
 /**
- * The last shutdown. It has a file of its own, because it is no part of the core's state: a machine must power off
- * in time also while its core waits for a full disk.
+ * Stores the last cluster shutdown. The record is separate from the core's state, because a machine must power off on
+ * time even while the core is blocked by a full disk.
  */
 import { readFileSync } from 'node:fs'
 import { uptime } from 'node:os'
@@ -16,12 +16,12 @@ import { bootId } from './identity/fingerprint.ts'
 
 const FILE = 'shutdown.json'
 
-/** Where the kernel names no boot, each run of the daemon counts as one. */
+/** If the kernel provides no boot ID, each run of the daemon counts as a new boot. */
 const BOOT = bootId() ?? crypto.randomUUID()
 
 export const uptimeNow = (): Uptime => ({ boot: BOOT, now: Math.round(uptime() * 1_000) })
 
-/** As of now. Null if the file is missing or damaged. */
+/** Returns the shutdown record, adjusted to the current uptime, or null if the file is missing or damaged. */
 export function readShutdown(directory: string, at = uptimeNow()): ShutdownRecord | null {
   try {
     return recordAt(shutdownRecordSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8'))), at)

@@ -1,6 +1,6 @@
 /**
- * How long other nodes had been silent when this daemon last ran (core/membership/silence.ts). A separate
- * file for the reason in hardware-ids-file.ts.
+ * Stores how long other nodes had been unreachable when this daemon last ran (core/membership/silence.ts). The
+ * durations have their own file because earlier releases reject a state file with an unknown key.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { writeDurably } from '../base/files/durable-file.ts'
 
 const FILE = 'silence.json'
 
-/** Null if missing or damaged: counts start again. */
+/** Returns the stored durations. If the file is missing or damaged, returns null and counting restarts. */
 export function readSilence(directory: string): KeptSilence | null {
   try {
     return keptSilenceSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))

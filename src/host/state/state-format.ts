@@ -1,7 +1,7 @@
 /**
- * Format of the file `state`. Version 1 came with commit 0536c11 (test/fixtures), and holds plans of the first level.
- * With a later level the file has that level as its version. An older muster then stops and leaves it alone, where it
- * would otherwise take the file for damaged, and move it aside.
+ * Defines the format of the `state` file. Version 1 (commit 0536c11, see test/fixtures) holds plans of the first format
+ * level. For later levels the file version equals the level, so that an older muster stops and leaves the file
+ * untouched instead of moving it aside as damaged.
  */
 
 import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'

@@ -1,3 +1,4 @@
+/** Converts file system errors in the state directory into errors with a code and a hint. */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 

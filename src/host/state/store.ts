@@ -1,9 +1,8 @@
 /**
- * A node's promises and votes (rule 2), as one document. A save counts only after fsync; core-driver.ts
- * retries a failed one.
- * An unreadable state is never replaced by an older copy: that may be from before this node voted for *b* in
- * term 7, and it could vote for *c* in term 7 too.
- * `state` is created before `identity`, so a directory with only the latter has lost its state.
+ * Stores a node's consensus state, including its promises and votes (rule 2), in one file. A save counts only after
+ * fsync, and core-driver.ts retries failed saves.
+ * An unreadable state is never replaced by an older copy, because the node could then vote twice in the same term.
+ * `state` is created before `identity`, so a directory that has only `identity` has lost its state.
  */
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -28,9 +27,9 @@ export const LOCK_FILE = 'lock'
 const MAGIC = 'MUSTERST'
 
 export interface StateFormat<T> {
-  /** Newer files are refused and left alone. */
+  /** The newest supported file version. Newer files are rejected and left untouched. */
   readonly version: number
-  /** The oldest version that can hold this value, if that is not always the newest. */
+  /** Returns the oldest file version that can hold this value. Without this method, `version` is written. */
   versionOf?(value: T): number
   parse(value: unknown): T
 }
@@ -38,22 +37,20 @@ export interface StateFormat<T> {
 export type LoadedState<T> =
   | { readonly kind: 'fresh' }
   | { readonly kind: 'state'; readonly value: T; readonly version: number }
-  /** The node may not vote, and nothing can be saved. */
+  /** The state is lost or unreadable. The node must not vote, and `save` throws. */
   | {
       readonly kind: 'damaged'
       readonly what: string
-      /** Null if it was missing. */
+      /** The path to which the damaged file was moved, or null if the file was missing. */
       readonly keptAs: string | null
       readonly hint: string
     }
 
 export interface StateStore<T> {
   readonly directory: string
-  /** As it was when the store was opened. */
+  /** Returns the state as it was when the store was opened. */
   load(): LoadedState<T>
-  /**
-   * In the order of calls. @throws StoreError: the disk has the old or the new value, and the caller retries
-   */
+  /** Saves in call order. After a StoreError the disk has the old or the new value, and the caller must retry. */
   save(value: T): Promise<void>
   close(): Promise<void>
 }
@@ -173,7 +170,7 @@ const newerError = (path: string, written: number, known: number): StoreError =>
     { written, known },
   )
 
-/** Null only if there certainly is no file. */
+/** Reads a file. Returns null only if the file does not exist, and throws on any other error. */
 export async function readIfThere(path: string): Promise<Uint8Array | 'too-large' | null> {
   try {
     if ((await stat(path)).size > FILE_MAX) return 'too-large'

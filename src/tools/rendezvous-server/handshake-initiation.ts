@@ -1,12 +1,12 @@
 /**
- * WireGuard's first handshake message. Who knows the receiver's public key can tell that it is meant, and
- * nothing else (whitepaper, 5.4.4).
+ * Recognises WireGuard handshake initiations. Anyone who knows a public key can check whether an initiation is
+ * addressed to that key, but learns nothing else (whitepaper, 5.4.4).
  */
 import { blake2s } from '@noble/hashes/blake2.js'
 
 const TYPE = 1
 const BYTES = 148
-/** The first of two MACs at the end, over all before. */
+/** The offset of `mac1`, which covers all preceding bytes of the message. */
 const MAC_AT = 116
 const MAC_BYTES = 16
 const LABEL = Buffer.from('mac1----')

@@ -1,6 +1,6 @@
 /**
- * Tells machines their public WireGuard port, like a STUN server. WireGuard sends only its own messages, so a
- * machine has it begin a handshake with a fresh public key, which it first names here.
+ * Tells machines their public WireGuard port, like a STUN server. WireGuard cannot send STUN requests, so a machine
+ * registers a random public key here and has WireGuard send a handshake for that key.
  */
 import type { Stream } from '@libp2p/interface'
 import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
@@ -12,15 +12,15 @@ import { PORT_MS } from '../../host/net/rendezvous/protocol.ts'
 import { initiationFor, isHandshakeInitiation } from './handshake-initiation.ts'
 
 const KEY_BYTES = 32
-const QUESTIONS_MAX = 128
-const CLIENT_QUESTIONS_MAX = QUESTIONS_MAX / 2
-/** Per home: every 25 s from each machine at most, from all at once after a power cut. */
-const ASKED_PER_SECOND = 4
-const ASKED_AT_ONCE = 128
-/** Comparing with one key takes 15 µs. */
-const HEARD_PER_SECOND = 20
-const HEARD_AT_ONCE = 128
-/** All homes without a request. */
+const REQUESTS_MAX = 128
+const CLIENT_REQUESTS_MAX = REQUESTS_MAX / 2
+/** The request limit per client IP. Each machine asks at most every 25 s, but all ask at once after a power cut. */
+const REQUESTS_PER_SECOND = 4
+const REQUESTS_BURST = 128
+/** The limit on handshakes examined per client IP. Checking a handshake against one key takes 15 µs. */
+const HANDSHAKES_PER_SECOND = 20
+const HANDSHAKES_BURST = 128
+/** The rate limit key shared by all source addresses that have no pending request. */
 const NO_CLIENT = ''
 
 interface PortRequest {
@@ -30,11 +30,11 @@ interface PortRequest {
 }
 
 export class PortObserver {
-  readonly #questions = new Set<PortRequest>()
-  readonly #asked = new KeyedRateLimits(ASKED_PER_SECOND, ASKED_AT_ONCE)
-  readonly #heard = new KeyedRateLimits(HEARD_PER_SECOND, HEARD_AT_ONCE)
+  readonly #requests = new Set<PortRequest>()
+  readonly #requestLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  readonly #handshakeLimits = new KeyedRateLimits(HANDSHAKES_PER_SECOND, HANDSHAKES_BURST)
 
-  /** @param client rate-limit key of the sender */
+  /** Serves one port request. `client` is the sender's rate limit key. */
   async serve(stream: Stream, client: string): Promise<void> {
     const signal = AbortSignal.timeout(PORT_MS)
     const asked = new TypedStream(stream, RELAY_CODEC)
@@ -44,39 +44,39 @@ export class PortObserver {
       return await stream.close({ signal })
     }
     const seen = Promise.withResolvers<string>()
-    const giveUp = (): void => seen.reject(new Error('nothing was seen'))
-    signal.addEventListener('abort', giveUp)
-    stream.addEventListener('close', giveUp)
-    // It may fail before anybody awaits it.
+    const abort = (): void => seen.reject(new Error('nothing was seen'))
+    signal.addEventListener('abort', abort)
+    stream.addEventListener('close', abort)
+    // Avoid an unhandled rejection if the promise fails before it is awaited.
     seen.promise.catch(() => undefined)
-    const question = { client, isMeant: initiationFor(key), answer: seen.resolve }
-    this.#questions.add(question)
+    const request = { client, isMeant: initiationFor(key), answer: seen.resolve }
+    this.#requests.add(request)
     try {
       await asked.send('yes')
       await asked.send(await seen.promise)
       await stream.close({ signal })
     } finally {
-      this.#questions.delete(question)
+      this.#requests.delete(request)
     }
   }
 
   saw(datagram: Uint8Array, { address, port }: UdpAddress, now: number): void {
-    if (this.#questions.size === 0 || !isHandshakeInitiation(datagram)) return
+    if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
     const client = rateLimitKey(address)
-    const ofClient = [...this.#questions].filter((question) => question.client === client)
-    // A provider may use other addresses for UDP than for TCP. They share one budget, so a flood takes
-    // nothing from homes that ask.
-    const [asker, questions] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#questions]]
-    if (!this.#heard.take(asker, now)) return
-    questions.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
+    const ofClient = [...this.#requests].filter((request) => request.client === client)
+    // An ISP may use different source addresses for UDP and TCP, so unknown sources are checked against all requests.
+    // They share one rate limit, so that a flood cannot affect clients with a pending request.
+    const [limitKey, requests] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#requests]]
+    if (!this.#handshakeLimits.take(limitKey, now)) return
+    requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
   }
 
   #hasRoom(client: string, now: number): boolean {
-    const ofClient = [...this.#questions].filter((question) => question.client === client)
+    const ofClient = [...this.#requests].filter((request) => request.client === client)
     return (
-      this.#questions.size < QUESTIONS_MAX &&
-      ofClient.length < CLIENT_QUESTIONS_MAX &&
-      this.#asked.take(client, now)
+      this.#requests.size < REQUESTS_MAX &&
+      ofClient.length < CLIENT_REQUESTS_MAX &&
+      this.#requestLimits.take(client, now)
     )
   }
 }

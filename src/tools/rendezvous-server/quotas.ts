@@ -1,20 +1,20 @@
-/** Limits what a rendezvous relays for strangers: in total, per room, and per client address. */
+/** Limits what a rendezvous server relays for its anonymous clients: in total, per room and per client address. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { RateLimit } from '../../host/base/rate-limit.ts'
 import { RELAYED_MAX, type RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
 
-/** Per room or address. Sixteen fully connected machines are 120. */
+/** The limit on relayed connections per room or client address. A full mesh of sixteen machines needs 120. */
 const RELAYED_EACH_MAX = RELAYED_MAX / 2
-/** 100 Mbit/s in total, and 20 per room or address. */
+/** The bandwidth limits: 100 Mbit/s in total, and 20 Mbit/s per room or client address. */
 const BYTES_PER_SECOND = 12_500_000
 const BYTES_PER_SECOND_EACH = 2_500_000
-const SECONDS_AT_ONCE = 2
-/** Always allowed, or heartbeats and votes would wait behind downloads. */
-const OWN_BYTES_PER_SECOND = 4 * 1024
-const OWN_BURST = 64 * 1024
+const BURST_SECONDS = 2
+/** The bandwidth guaranteed to each connection, so that heartbeats and votes do not wait behind downloads. */
+const GUARANTEED_BYTES_PER_SECOND = 4 * 1024
+const GUARANTEED_BURST = 64 * 1024
 
 export class RelayQuotas {
-  readonly #all = new RateLimit(BYTES_PER_SECOND, BYTES_PER_SECOND * SECONDS_AT_ONCE, performance.now())
+  readonly #all = new RateLimit(BYTES_PER_SECOND, BYTES_PER_SECOND * BURST_SECONDS, performance.now())
   readonly #each = new Map<string, RateLimit>()
   readonly #relayed = new Set<RelayQuota>()
 
@@ -41,12 +41,12 @@ export class RelayQuotas {
 }
 
 const newBudget = (now: number): RateLimit =>
-  new RateLimit(BYTES_PER_SECOND_EACH, BYTES_PER_SECOND_EACH * SECONDS_AT_ONCE, now)
+  new RateLimit(BYTES_PER_SECOND_EACH, BYTES_PER_SECOND_EACH * BURST_SECONDS, now)
 
 export class RelayQuota implements RelayShare {
   readonly names: readonly string[]
   readonly #budgets: readonly RateLimit[]
-  readonly #own = new RateLimit(OWN_BYTES_PER_SECOND, OWN_BURST, performance.now())
+  readonly #own = new RateLimit(GUARANTEED_BYTES_PER_SECOND, GUARANTEED_BURST, performance.now())
   passedAt = performance.now()
 
   constructor(names: readonly string[], budgets: readonly RateLimit[]) {

@@ -1,7 +1,4 @@
-/**
- * The server behind `muster rendezvous`: a DHT server that knows no others, and a relay (room-server.ts). It
- * has no token, and dials nobody.
- */
+/** Implements `muster rendezvous`: a standalone DHT server and a relay. It has no token and never dials out. */
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { dialableAddresses, parseAddress, withChosenPort } from '../../host/net/p2p/addresses/addresses.ts'
@@ -12,13 +9,13 @@ import { RendezvousStore } from './rendezvous-store.ts'
 import { serveRooms } from './room-server.ts'
 import { loadOrCreateServerKey } from './server-key.ts'
 
-/** As most nodes of the public DHT. */
+/** The default port, which is the one that most nodes of the public DHT use. */
 const RENDEZVOUS_PORT = 4001
-/** Entries are for one day, and clocks differ. */
+/** How long entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
 const KEPT_MS = 48 * 60 * 60_000
-/** Closes the least active. A visit takes seconds, a room session stays. */
+/** Above this limit the least active connections are closed. A lookup takes seconds, but relay sessions stay open. */
 const CONNECTIONS_MAX = 500
-/** From one IP in a second, as a whole rack behind one router boots. */
+/** The limit on new connections per second from one IP address, enough for a rack that boots behind one NAT. */
 const NEW_MAX = 50
 
 export interface RendezvousServer {
@@ -54,12 +51,12 @@ export async function startRendezvousServer(options: {
   }).catch((error: unknown) => {
     throw listenError(error, listen)
   })
-  const places = listen.map((place) => withChosenPort(place, ownAddresses(node)))
-  const closeTables = await serveRooms(node, places)
+  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(node)))
+  const closeRooms = await serveRooms(node, listeners)
   return {
     addresses: () => dialableAddresses(ownAddresses(node), () => false),
     stop: async () => {
-      await closeTables()
+      await closeRooms()
       await node.stop()
     },
   }

@@ -1,6 +1,6 @@
 /**
- * The rendezvous server's in-memory store of who is where. Anybody may write, so it evicts the oldest: who
- * still searches returns within the hour.
+ * Stores machines' addresses in the rendezvous server's memory. Anyone can write, so the oldest entries are evicted.
+ * Active machines republish theirs within an hour.
  */
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { MemoryDatastore } from 'datastore-core/memory'
@@ -8,7 +8,7 @@ import { base32 } from 'multiformats/bases/base32'
 import { BoundedKeys, type DatastoreKey, PEER_BYTES_MAX } from '../../host/net/p2p/discovery/bounded-keys.ts'
 import { BoundedStore } from '../../host/net/p2p/discovery/bounded-store.ts'
 
-/** About 1 KiB each, with its machine's addresses. */
+/** The maximum number of entries. Each takes about 1 KiB, including the machine's addresses. */
 export const ENTRIES_MAX = 10_000
 export const ANSWERS_MAX = 100
 
@@ -30,7 +30,7 @@ export class RendezvousStore extends BoundedStore {
     return !text.startsWith(RECORDS) && !(text.startsWith(PEERS) && value.length > PEER_BYTES_MAX)
   }
 
-  /** Entries without their machine's addresses would break the DHT's answer. */
+  /** Omits provider records whose peer entry was evicted, because they would break the DHT's response. */
   override async *_all(query: Query): AsyncGenerator<Pair> {
     const { prefix = '' } = query
     if (!prefix.startsWith(PROVIDERS)) return yield* super._all(query)

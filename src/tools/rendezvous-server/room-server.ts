@@ -1,7 +1,7 @@
 /**
- * The rendezvous server's relay. Machines in the same room may ask for each other, and get a stream spliced
- * here, to prove the token, and UDP for WireGuard. The server lacks the token, so a stranger gets no further
- * than at an open port.
+ * Implements the rendezvous server's relay. Machines in the same room can request a relayed stream to each other, and a
+ * UDP relay for WireGuard. The machines verify the token end to end and the server never has it, so an attacker gains
+ * no more access than through an open port.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -27,18 +27,18 @@ import {
 import { PortObserver } from './port-observer.ts'
 import { type RelayQuota, RelayQuotas } from './quotas.ts'
 
-/** The other connections are for visits. */
+/** The limit on relay sessions. It leaves the rest of the server's connections for DHT lookups. */
 const MEMBERS_MAX = 300
 const ROOM_MEMBERS_MAX = 128
-/** Machines behind one router. */
+/** The limit on sessions from one client IP address, which all machines behind one NAT share. */
 const CLIENT_MEMBERS_MAX = 64
-const SILENT_MS = 3 * ROOM_KEEPALIVE_MS
-/** The machines' signs of life are minutes apart at most. */
+const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
+/** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
 const IDLE_MS = 10 * 60_000
-const LOOK_MS = 60_000
-/** Per home: after a power cut it asks for all others at once. */
-const ASKED_PER_SECOND = 2
-const ASKED_AT_ONCE = 128
+const IDLE_CHECK_MS = 60_000
+/** The limit on relay requests per client IP. The burst lets a site reconnect to all peers after a power cut. */
+const REQUESTS_PER_SECOND = 2
+const REQUESTS_BURST = 128
 const ANSWERS_APART_MS = 500
 
 interface RoomMember extends RoomPlace {
@@ -47,14 +47,14 @@ interface RoomMember extends RoomPlace {
 }
 
 interface RelayedPair {
-  /** As the UDP relay names them. */
+  /** The key that identifies the two machines, in the format that the UDP relay uses. */
   readonly pair: string
   readonly quota: RelayQuota
 }
 
-export async function serveRooms(node: Libp2p, places: readonly Multiaddr[]): Promise<() => void> {
+export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]): Promise<() => void> {
   const members = new Map<string, RoomMember>()
-  const asked = new KeyedRateLimits(ASKED_PER_SECOND, ASKED_AT_ONCE)
+  const asked = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   const quotas = new RelayQuotas()
   const relayed = new Map<Stream, RelayedPair>()
   const nameOf = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
@@ -62,7 +62,7 @@ export async function serveRooms(node: Libp2p, places: readonly Multiaddr[]): Pr
   const memberOf = (connection: Connection): RoomMember | undefined =>
     [...members.values()].find((member) => member.connection === connection)
   const pairOf = (one: RoomPlace, other: RoomPlace): string => [nameOf(one), nameOf(other)].sort().join()
-  /** UDP counts for the stream that it belongs to. */
+  /** Returns the quota of a pair's relayed stream, against which the pair's UDP traffic also counts. */
   const quotaOf = (pair: string): RelayQuota => {
     const quota = [...relayed.values()].find((each) => each.pair === pair)?.quota
     if (quota === undefined) throw new Error('nothing is carried between the two')
@@ -84,14 +84,14 @@ export async function serveRooms(node: Libp2p, places: readonly Multiaddr[]): Pr
 
   const serve = async (stream: Stream, connection: Connection): Promise<void> => {
     const asked = new TypedStream(stream, RELAY_CODEC)
-    const timeout = (): AbortSignal => AbortSignal.timeout(SILENT_MS)
+    const timeout = (): AbortSignal => AbortSignal.timeout(SESSION_TIMEOUT_MS)
     const place = roomPlaceSchema.parse(JSON.parse(await asked.receive(textSchema, timeout())))
     const member: RoomMember = {
       ...place,
       connection,
       client: rateLimitKey(ipOf(connection.remoteAddr) ?? ''),
     }
-    // A machine whose router dropped its connection comes again.
+    // Replace any stale session of the same machine, whose previous connection a NAT may have dropped.
     members.delete(nameOf(member))
     if (!hasRoom(member)) {
       await asked.send(JSON.stringify({ others: null }))
@@ -146,7 +146,7 @@ export async function serveRooms(node: Libp2p, places: readonly Multiaddr[]): Pr
     count: () => undefined,
   })
   const portObserver = new PortObserver()
-  const sockets = await openUdpRelaySockets(places, {
+  const sockets = await openUdpRelaySockets(listeners, {
     relay: udpRelay,
     count: () => undefined,
     onStray: (datagram, from, now) => portObserver.saw(datagram, from, now),
@@ -159,24 +159,24 @@ export async function serveRooms(node: Libp2p, places: readonly Multiaddr[]): Pr
     })
   }
   await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
-  const tellPort = async (stream: Stream, connection: Connection): Promise<void> => {
+  const servePort = async (stream: Stream, connection: Connection): Promise<void> => {
     const member = memberOf(connection)
     if (member === undefined || (await sockets.renew()) === null) throw new Error('nothing can be seen')
     await portObserver.serve(stream, member.client)
   }
   await node.handle(
     PORT_PROTOCOL,
-    (stream, connection) => tellPort(stream, connection).catch((error: Error) => stream.abort(error)),
+    (stream, connection) => servePort(stream, connection).catch((error: Error) => stream.abort(error)),
     { maxInboundStreams: 1 },
   )
 
-  const looking = setInterval(() => {
+  const idleTimer = setInterval(() => {
     const idleSince = performance.now() - IDLE_MS
     for (const [stream, { quota }] of relayed)
       if (quota.passedAt < idleSince) stream.abort(new Error('nothing passes'))
-  }, LOOK_MS)
+  }, IDLE_CHECK_MS)
   return () => {
-    clearInterval(looking)
+    clearInterval(idleTimer)
     sockets.close()
   }
 }

@@ -1,4 +1,4 @@
-/** The rendezvous server's key. As part of its address, it survives a restart. */
+/** Loads or creates the rendezvous server's key. The key is persisted because its peer ID is part of the address. */
 import { randomBytes } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'

@@ -1,20 +1,20 @@
 /**
- * Unlinked files as stdin, stdout and stderr of other programs. Node's pipes are sockets, which shell scripts
- * cannot reopen: `echo … >/dev/stderr` ends a strict script.
+ * Creates unlinked files to use as stdin, stdout and stderr of child processes. Node's pipes are sockets, which shell
+ * scripts cannot reopen: `echo … >/dev/stderr` would abort a script that uses `set -e`.
  */
 import { randomUUID } from 'node:crypto'
 import { type FileHandle, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** Works on a full disk too. */
+/** A tmpfs, so files can be created even when the disk is full. */
 const MEMORY = '/dev/shm'
 
 export async function anonymousFile(text = ''): Promise<FileHandle> {
-  // Missing or read-only in some containers.
+  // /dev/shm is missing or read-only in some containers.
   const file = await openIn(MEMORY).catch(() => openIn(tmpdir()))
   const bytes = Buffer.from(text)
-  // Positional, so that the program reads from offset 0.
+  // A positional write leaves the file offset at 0, where the child process starts reading.
   if (bytes.length > 0) await file.write(bytes, 0, bytes.length, 0)
   return file
 }

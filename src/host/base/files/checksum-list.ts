@@ -1,4 +1,4 @@
-/** Reads the output of `sha256sum`, as releases publish it. */
+/** Parses checksum files in `sha256sum` format. */
 import { basename } from 'node:path'
 
 export const CHECKSUM_LINE = /^([0-9a-fA-F]{64})[ \t]+\*?(\S+)$/

@@ -1,12 +1,13 @@
+/** Computes the SHA-256 checksum of a file. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 
-/** For fewer turns of the event loop. */
-const PIECE_BYTES = 1024 * 1024
+/** Large reads need fewer event loop iterations. */
+const CHUNK_BYTES = 1024 * 1024
 
 export async function sha256Of(path: string, signal?: AbortSignal): Promise<string> {
   const hash = createHash('sha256')
-  const file = createReadStream(path, { highWaterMark: PIECE_BYTES, ...(signal && { signal }) })
-  for await (const piece of file) hash.update(piece)
+  const file = createReadStream(path, { highWaterMark: CHUNK_BYTES, ...(signal && { signal }) })
+  for await (const chunk of file) hash.update(chunk)
   return hash.digest('hex')
 }

@@ -1,15 +1,15 @@
-/** After a power cut, a file has its old or its new content, never half. */
+/** Writes files atomically and durably: after a power cut, a file has either its old or its new content. */
 import { closeSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 
 export const temporaryPath = (path: string): string => `${path}.new`
 
-/** If this throws, the file has its old or its new content. */
+/** Replaces a file atomically and fsyncs it. After an error, the file has either its old or its new content. */
 export async function writeDurably(path: string, content: Uint8Array | string, mode = 0o600): Promise<void> {
-  const beside = temporaryPath(path)
+  const temporary = temporaryPath(path)
   try {
-    const file = await open(beside, 'w', mode)
+    const file = await open(temporary, 'w', mode)
     try {
       await file.chmod(mode)
       await file.writeFile(content)
@@ -17,17 +17,17 @@ export async function writeDurably(path: string, content: Uint8Array | string, m
     } finally {
       await file.close()
     }
-    await rename(beside, path)
+    await rename(temporary, path)
   } catch (error) {
-    // Frees space on a full disk.
-    await rm(beside, { force: true }).catch(() => undefined)
+    // Remove the temporary file, because the disk may be full.
+    await rm(temporary, { force: true }).catch(() => undefined)
     throw error
   }
   await syncDirectory(dirname(path))
 }
 
 export function writeDurablySync(path: string, content: string, mode = 0o600): void {
-  const beside = temporaryPath(path)
+  const temporary = temporaryPath(path)
   const synced = (what: string, flags: 'r' | 'w', before?: (file: number) => void): void => {
     const file = openSync(what, flags, mode)
     try {
@@ -37,8 +37,8 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
       closeSync(file)
     }
   }
-  synced(beside, 'w', (file) => writeFileSync(file, content))
-  renameSync(beside, path)
+  synced(temporary, 'w', (file) => writeFileSync(file, content))
+  renameSync(temporary, path)
   synced(dirname(path), 'r')
 }
 
@@ -49,13 +49,13 @@ export async function moveDurably(part: string, path: string): Promise<void> {
   await syncDirectory(dirname(path))
 }
 
-/** The file need not exist, but its directory must. */
+/** Removes a file if it exists, and fsyncs its directory. The directory must exist. */
 export async function removeDurably(path: string): Promise<void> {
   await rm(path, { force: true })
   await syncDirectory(dirname(path))
 }
 
-/** Renames, creations and removals are durable only after this. */
+/** Fsyncs a directory, which makes the renames, creations and removals in it durable. */
 export async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r')
   try {
@@ -65,7 +65,7 @@ export async function syncDirectory(path: string): Promise<void> {
   }
 }
 
-/** Makes files that another program wrote durable, with their names. */
+/** Fsyncs files that another program wrote, and their directories. */
 export async function syncFiles(paths: readonly string[]): Promise<void> {
   for (const path of new Set([...paths, ...paths.map(dirname)])) await syncDirectory(path)
 }
@@ -85,16 +85,16 @@ export async function syncTree(path: string): Promise<void> {
  */
 export async function makeDirectoryDurably(path: string, mode = 0o700): Promise<void> {
   if (await isDirectory(path)) return
-  const above = dirname(path)
-  if (above !== path && !(await isThere(above))) await makeDirectoryDurably(above, mode)
+  const parent = dirname(path)
+  if (parent !== path && !(await exists(parent))) await makeDirectoryDurably(parent, mode)
   try {
     await mkdir(path, { mode })
   } catch (error) {
-    // Another process created it first.
+    // Another process may have created the directory first.
     if (await isDirectory(path)) return
     throw error
   }
-  await syncDirectory(above)
+  await syncDirectory(parent)
 }
 
 const isDirectory = (path: string): Promise<boolean> =>
@@ -103,7 +103,7 @@ const isDirectory = (path: string): Promise<boolean> =>
     () => false,
   )
 
-const isThere = (path: string): Promise<boolean> =>
+const exists = (path: string): Promise<boolean> =>
   stat(path).then(
     () => true,
     () => false,

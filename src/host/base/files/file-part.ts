@@ -1,6 +1,6 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 
-/** Up to `maxBytes` from `offset` on. Empty where the file cannot be read. */
+/** Reads up to `maxBytes` of a file, starting at `offset`. Returns an empty buffer if the file is unreadable. */
 export function readPart(path: string, offset: number, maxBytes = Number.POSITIVE_INFINITY): Buffer {
   let file: number | null = null
   try {

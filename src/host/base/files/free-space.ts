@@ -1,10 +1,10 @@
 import { statfs } from 'node:fs/promises'
 
-/** Without root's reserve. */
+/** Returns the free space of a file system, excluding the blocks reserved for root. */
 export async function freeBytes(path: string): Promise<number> {
   const { bavail, bsize } = await statfs(path)
   return bavail * bsize
 }
 
-/** Rounded up: freeing that much is enough. */
+/** Formats a size in MiB. Rounds up, so that freeing the displayed amount is always enough. */
 export const inMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`

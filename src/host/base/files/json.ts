@@ -1,4 +1,4 @@
-/** JSON from outside. */
+/** Parses untrusted JSON. Returns null if the text is invalid. */
 export function jsonOrNull(text: string): unknown {
   try {
     return JSON.parse(text)

@@ -1,17 +1,17 @@
-/** Mount points, from /proc/self/mountinfo. */
+/** Parses the mount table in /proc/self/mountinfo. */
 
 export interface Mount {
   readonly point: string
   readonly type: string
-  /** Such as `/dev/sda1`; some file systems have a name of their own. */
+  /** The mounted device, such as `/dev/sda1`, or a name such as `tmpfs`. */
   readonly source: string
-  /** Within the file system: `/` except for bind mounts and subvolumes. */
+  /** The mounted directory within the file system: `/` except for bind mounts and subvolumes. */
   readonly root: string
   readonly isReadOnly: boolean
   readonly upper: string | null
 }
 
-/** Of equal ones the last, which covers the others. */
+/** Finds the mount that contains `path`. If several share a mount point, the last one hides the others. */
 export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
   let found: Mount | null = null
   for (const mount of mounts) {
@@ -21,26 +21,26 @@ export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
   return found
 }
 
-/** proc(5): `36 35 98:0 /root /point options - type source super-options` */
+/** Parses lines of the form `36 35 98:0 /root /point options - type source super-options` (see proc(5)). */
 export const parseMountInfo = (text: string): Mount[] =>
   text.split('\n').flatMap((line) => {
     const [before, after] = line.split(' - ')
     const [, , , root, point, options = ''] = before?.split(' ') ?? []
-    const [type, source = '', ofAll = ''] = after?.split(' ') ?? []
+    const [type, source = '', superOptions = ''] = after?.split(' ') ?? []
     if (root === undefined || point === undefined || type === undefined) return []
-    const upper = /(?:^|,)upperdir=([^,]+)/.exec(ofAll)?.[1] ?? null
+    const upper = /(?:^|,)upperdir=([^,]+)/.exec(superOptions)?.[1] ?? null
     return [
       {
         point: unescaped(point),
         type,
         source: unescaped(source),
         root: unescaped(root),
-        isReadOnly: [options, ofAll].some((all) => all.split(',').includes('ro')),
+        isReadOnly: [options, superOptions].some((all) => all.split(',').includes('ro')),
         upper: upper === null ? null : unescaped(upper),
       },
     ]
   })
 
-/** Blanks and backslashes are in octal. */
+/** Decodes the octal escapes that mountinfo uses for whitespace and backslashes. */
 const unescaped = (text: string): string =>
   text.replaceAll(/\\([0-7]{3})/g, (_, digits: string) => String.fromCharCode(Number.parseInt(digits, 8)))

@@ -20,13 +20,13 @@ export async function* tarEntries(bytes: Readable): AsyncGenerator<ParsedTarEntr
   }
 }
 
-/** Not cancelled: the decoder may be at the next body already. */
+/** Discards an entry's body by reading it. Cancelling is unsafe: the decoder may already be at the next entry. */
 async function skip(body: ReadableStream<Uint8Array>): Promise<void> {
   const reader = body.getReader()
   while (!(await reader.read()).done);
 }
 
-/** The reader reports errors in the data. */
+/** Copies the archive into the decoder. Errors surface on the decoder's readable side. */
 async function feed(bytes: Readable, writer: WritableStreamDefaultWriter<Uint8Array>): Promise<void> {
   try {
     for await (const chunk of bytes) {

@@ -1,9 +1,6 @@
-/** Decodes text files from any editor, also UTF-16 as Windows writes it. */
+/** Decodes text files in UTF-8 or, as Windows tools write them, in UTF-16. */
 
-/**
- * With `
- * ` line ends; or the first line, from 1, with invalid bytes.
- */
+/** Either the text with LF line endings, or the 1-based number of the first line with invalid bytes. */
 export type DecodedText =
   | { readonly text: string; readonly brokenLine: null }
   | { readonly text: null; readonly brokenLine: number }
@@ -18,10 +15,10 @@ export function decodeText(bytes: Uint8Array): DecodedText {
   }
 }
 
-/** Ctrl-Z from DOS, zeros from programs that write whole blocks. */
+/** Trailing characters to strip: Ctrl-Z from DOS, and NULs from programs that write whole blocks. */
 const PADDING = '\0\u001A'
 
-/** Joined files have several byte-order marks. */
+/** Strips padding, normalises line endings and removes all byte-order marks (concatenated files have several). */
 function plainText(text: string): string {
   let end = text.length
   while (end > 0 && PADDING.includes(text.charAt(end - 1))) end--
@@ -31,7 +28,7 @@ function plainText(text: string): string {
     .replaceAll('\uFEFF', '')
 }
 
-/** All files read here start with ASCII: a zero beside the first character means UTF-16. */
+/** Detects the encoding. Our input starts with ASCII, so even without a BOM a zero byte indicates UTF-16. */
 function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return 'utf-16le'
   if ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0)) return 'utf-16be'

@@ -1,7 +1,4 @@
-/**
- * Splits a stream of JSON documents at `
- * ` alone. `node:readline` also splits at U+2028, which JSON may contain.
- */
+/** Splits a stream into lines at LF only. `node:readline` also splits at U+2028, which JSON may contain. */
 export async function* textLines(stream: AsyncIterable<Uint8Array | string>): AsyncGenerator<string, void> {
   const decoder = new TextDecoder()
   let rest: string[] = []

@@ -1,4 +1,4 @@
-/** Logs a repeated message once a minute per subject, or a stranger who dials all night fills the disk. */
+/** Limits a repeated log message to once a minute per subject, so that a remote host cannot fill the disk. */
 
 const QUIET_MS = 60_000
 const SUBJECTS_MAX = 1_024

@@ -1,6 +1,6 @@
 /**
- * The daemon's log on stderr. Secrets have the type Secret and print as `[secret]`; in case somebody forgets
- * that, what looks like one is redacted too.
+ * Writes the daemon's log to stderr. Values of type Secret print as `[secret]`. As a safety net, plain strings that
+ * look like secrets are redacted too.
  */
 import { pino } from 'pino'
 import type { Inferred } from '../../../core/base/inferred.ts'
@@ -11,7 +11,7 @@ import { fileBehind } from './output-log.ts'
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 
-/** What a part of the host gets to log with. It never throws. */
+/** The logging function that the daemon passes to its components. It never throws. */
 export type WriteLog = (level: LogLevel, event: string, fields: LogFields) => void
 
 export type LogEvent = Inferred<typeof logEventSchema>
@@ -22,22 +22,19 @@ export interface LogOptions {
 }
 
 export interface Log {
-  /** Never throws. */
+  /** Writes one log entry. Never throws. */
   write(
     level: LogLevel,
     event: string,
     fields?: Readonly<Record<string, LogFields[string] | Secret<unknown>>>,
   ): void
-  /** Events are redacted. */
+  /** Calls the listener with each new log entry, after redacting secrets. Returns an unsubscribe function. */
   subscribe(listener: (event: LogEvent) => void): () => void
 }
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
-/**
- * MUSTER_LOG: json, text, debug, info, warn, error, separated by commas. Unknown words must not stop a
- * daemon.
- */
+/** Parses MUSTER_LOG, a comma-separated format and level. Ignores unknown words so that the daemon still starts. */
 export function logOptions(setting: string | undefined, isTerminal: boolean): LogOptions {
   const words = (setting ?? '').split(',').map((word) => word.trim().toLowerCase())
   const format = words.includes('json') ? 'json' : words.includes('text') || isTerminal ? 'text' : 'json'
@@ -73,8 +70,8 @@ export function createLog(options: LogOptions, output: (line: string) => void = 
 }
 
 /**
- * Logged text must not control a terminal. JSON.stringify leaves DEL, U+0080 to U+009F and bidirectional
- * controls.
+ * Escapes control characters to prevent terminal injection. JSON.stringify does not escape DEL, U+0080 to U+009F or
+ * bidirectional controls.
  */
 const escaped = (line: string): string =>
   line.replace(/(?!\n$)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) =>
@@ -84,34 +81,34 @@ const escaped = (line: string): string =>
       .join(''),
   )
 
-/** If stderr is a file, as under OpenRC, nobody else rotates it. */
+/** The size at which the daemon rotates its own log if stderr is a file, as under OpenRC. */
 const FILE_BYTES = 8 * 1024 * 1024
-const LOOK_BYTES = 256 * 1024
-/** While the disk is full. Further lines are dropped. */
-const WAITING_BYTES = 256 * 1024
+const SIZE_CHECK_BYTES = 256 * 1024
+/** How much log output is buffered while the disk is full. Further lines are dropped. */
+const BUFFER_BYTES = 256 * 1024
 
-/** Synchronous: the last line before a crash is there. A closed stderr is ignored. */
+/** Returns a synchronous writer, so that a crash loses no log lines. Write errors are ignored. */
 export function sinkTo(descriptor: number): (line: string) => void {
-  const destination = pino.destination({ dest: descriptor, sync: true, maxLength: WAITING_BYTES })
+  const destination = pino.destination({ dest: descriptor, sync: true, maxLength: BUFFER_BYTES })
   destination.on('error', () => undefined)
   const file = fileBehind(descriptor)
-  let unseen = LOOK_BYTES
+  let uncheckedBytes = SIZE_CHECK_BYTES
   return (line) => {
     destination.write(line)
-    unseen += line.length
-    if (file === null || unseen < LOOK_BYTES) return
-    unseen = 0
+    uncheckedBytes += line.length
+    if (file === null || uncheckedBytes < SIZE_CHECK_BYTES) return
+    uncheckedBytes = 0
     try {
       file.rotate(FILE_BYTES)
     } catch {
-      // The file was removed.
+      // The log file was removed, so there is nothing to rotate.
     }
   }
 }
 
 const HIDDEN = '[secret]'
 const SECRET_NAME = /token|secret|passw|psk|private|seed|entropy/i
-/** muster's tokens, swarm keys, PEM private keys. */
+/** Matches network tokens, libp2p swarm keys and PEM private keys. */
 const SECRET_SHAPE =
   /muster1[1-9A-HJ-NP-Za-km-z]{20,}|\/key\/swarm\/psk\S*[\s\S]*|-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*/g
 const TEXT_MAX = 1_024
@@ -135,7 +132,7 @@ function readable(entry: LogEvent): string {
   return `${time} ${entry.level.padEnd(5)} ${entry.event}${fields.join('')}\n`
 }
 
-/** Quoted if it could be mistaken for another field. */
+/** Formats a field's value, and quotes strings that are empty or contain spaces or control characters. */
 const fieldText = (value: LogFields[string]): string =>
   typeof value === 'string' && !/^[\p{L}\p{N}\p{P}\p{S}]+$/u.test(value)
     ? JSON.stringify(value)

@@ -1,4 +1,4 @@
-/** A detached process's output, in a file that the daemon rotates and reads. */
+/** Reads and rotates the log file that receives a detached process's output. */
 import {
   appendFileSync,
   constants,
@@ -13,9 +13,9 @@ import {
 } from 'node:fs'
 import { readPart } from '../files/file-part.ts'
 
-/** Of a program's output; one older file is kept. */
+/** The size at which a log file is rotated. One older file is kept. */
 const LOG_MAX_BYTES = 4 * 1024 * 1024
-/** Read to find out why a program exited. */
+/** How much of the end of a log is read to find out why a program exited. */
 const LOG_TAIL_BYTES = 64 * 1024
 
 export class OutputLog {
@@ -25,29 +25,29 @@ export class OutputLog {
     this.path = path
   }
 
-  /** The caller closes it. */
+  /** Opens the log for appending. The caller must close the descriptor. */
   open(): number {
     // With O_APPEND the child continues at the new end after the file was truncated.
     return openSync(this.path, 'a', 0o600)
   }
 
-  /** Also where the next start's output begins. */
+  /** Returns the file size, which is the offset at which the output of the next run will begin. */
   size(): number {
     return statSync(this.path, { throwIfNoEntry: false })?.size ?? 0
   }
 
-  /** Keeps the end as `.1`. Truncates the file in place, because the child holds it open. */
+  /** Copies the end of an oversized log to `PATH.1`, then truncates in place because the child has it open. */
   rotate(maxBytes = LOG_MAX_BYTES): void {
     const size = this.size()
     if (size <= maxBytes) return
     const before = `${this.path}.1`
     try {
-      // Frees the space first.
+      // Delete the previous rotated file first to free disk space.
       rmSync(before, { force: true })
       const start = Math.max(0, size - LOG_MAX_BYTES)
       const end = readPart(this.path, start)
       writeFileSync(before, end, { mode: 0o600 })
-      // The child has gone on meanwhile, perhaps with its last words.
+      // Also keep what the child wrote during the copy, which may include a fatal error.
       const more = readPart(this.path, start + end.length)
       truncateSync(this.path)
       appendFileSync(before, more)
@@ -64,15 +64,13 @@ export class OutputLog {
     return readPart(this.path, start).toString('utf8')
   }
 
-  /** The end of all output, also just after a rotation. */
+  /** Returns the most recent output, including output that was just rotated. */
   lastWords(): string {
     return `${new OutputLog(`${this.path}.1`).tail(0)}${this.tail(0)}`.slice(-LOG_TAIL_BYTES)
   }
 }
 
-/**
- * The log file behind one of our own descriptors. Null where it is no file, or truncating would leave a hole.
- */
+/** Returns the log file open on a descriptor, or null unless it is a regular file in append mode (safe to truncate). */
 export function fileBehind(descriptor: number): OutputLog | null {
   try {
     const [, flags = ''] =

@@ -1,25 +1,26 @@
+/** Splits an S3 URL into endpoint, bucket and key prefix. */
 import ipaddr from 'ipaddr.js'
 
 export interface BucketAddress {
   /** `https://HOST[:PORT]`, without the bucket. */
   readonly endpoint: string
   readonly bucket: string
-  /** Empty, or ending with a slash. */
+  /** The object key prefix. It is empty or ends with a slash. */
   readonly prefix: string
   /** Virtual-hosted style: BUCKET.HOST. */
   readonly isByHost: boolean
 }
 
-/** `s3.eu-central-1.amazonaws.com`, older forms, and each with a bucket in front. */
+/** Matches AWS S3 host names such as `s3.eu-central-1.amazonaws.com`, with an optional bucket in front. */
 const AWS =
   /^(?:(?<bucket>.+)\.)?(?<host>s3(?:-fips)?(?:\.dualstack)?(?:[.-](?<region>[a-z]{2}(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?)$/
 
-/** Anything else would send the client to another host. */
+/** Matches a bucket name that is a single DNS label. Other names could direct the client to a different host. */
 const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
 
 /**
- * All readings of an address, the likeliest first. Elsewhere than at AWS, `https://a.example/b/c` is usually
- * bucket b; some providers serve that only at b.a.example, for others the bucket is a.
+ * Returns all interpretations of an S3 URL, most likely first. Outside AWS, `https://a.example/b/c` usually means
+ * bucket b. Some providers serve that bucket only at b.a.example, and for others the bucket is a.
  */
 export function possibleBuckets(address: string): BucketAddress[] {
   const { protocol, hostname, port, pathname } = new URL(address)

@@ -14,20 +14,20 @@ export interface S3Keys {
 
 const BYTES_MAX = 256 * 1024
 
-/** By names such as `accesskeyid`: each tool spells them differently. */
+/** A profile's settings by normalised name, such as `accesskeyid`, because each tool spells names differently. */
 type Values = ReadonlyMap<string, string>
 interface Profile {
   readonly name: string | null
   readonly values: Values
 }
 
-/** Read at each use: people rotate their keys. @throws Error with the reason, but no part of the file */
-export const readKeys = (path: string): S3Keys => chosen(profilesOf(path), path).keys
+/** Reads the S3 keys without caching, because users rotate them. Errors never quote the file's content. */
+export const readKeys = (path: string): S3Keys => firstWithKeys(profilesOf(path), path).keys
 
-/** Warns about usable keys. */
+/** Returns a warning if a session token is missing or the choice of profile is ambiguous. */
 export function keysWarning(path: string): string | null {
   const all = profilesOf(path)
-  const { name, keys } = chosen(all, path)
+  const { name, keys } = firstWithKeys(all, path)
   const profiles = all.filter(({ values }) => keysOf(values) !== null)
   if (keys.id.startsWith('ASIA') && keys.sessionToken === null)
     return `${path} has a key that AWS accepts only with its aws_session_token, which is missing`
@@ -39,7 +39,7 @@ export function keysWarning(path: string): string | null {
 function profilesOf(path: string): Profile[] {
   const { text } = decodeText(bytesOf(path))
   if (text === null) throw new Error(`${path} is not a text file`)
-  return inJson(text) ?? inTable(text) ?? inLines(text)
+  return parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
 }
 
 function bytesOf(path: string): Buffer {
@@ -58,7 +58,7 @@ function keysOf(values: Values): S3Keys | null {
   return { id, secret, sessionToken: values.get('sessiontoken') ?? null }
 }
 
-function chosen(profiles: readonly Profile[], path: string): { name: string | null; keys: S3Keys } {
+function firstWithKeys(profiles: readonly Profile[], path: string): { name: string | null; keys: S3Keys } {
   for (const { name, values } of profiles) {
     const keys = keysOf(values)
     if (keys !== null) return { name, keys }
@@ -72,32 +72,34 @@ function chosen(profiles: readonly Profile[], path: string): { name: string | nu
   throw new Error(`${path} lacks ${lacking.join(' and ')}`)
 }
 
-const named = (name: string): string =>
+const normaliseName = (name: string): string =>
   name
     .toLowerCase()
     .replace(/[^a-z]/g, '')
     .replace(/^aws/, '')
 
-/** `{"Credentials": {"AccessKeyId": …}}`, `{"AccessKey": …}`, or the keys alone. */
-function inJson(text: string): Profile[] | null {
+/** Parses JSON credentials, either at the top level or under `Credentials` or `AccessKey`. */
+function parseJson(text: string): Profile[] | null {
   if (!/^\s*\{/.test(text)) return null
   try {
     const whole = JSON.parse(text)
     const values = Object.entries(whole.Credentials ?? whole.AccessKey ?? whole)
-    return [{ name: null, values: new Map(values.map(([name, value]) => [named(name), String(value)])) }]
+    return [
+      { name: null, values: new Map(values.map(([name, value]) => [normaliseName(name), String(value)])) },
+    ]
   } catch {
     return null
   }
 }
 
-/** `Access key ID,Secret access key`, and the keys below. Spreadsheets also save it with semicolons. */
-function inTable(text: string): Profile[] | null {
+/** Parses CSV with the header `Access key ID,Secret access key`. Spreadsheets may use semicolons or tabs. */
+function parseCsv(text: string): Profile[] | null {
   const lines = text.split('\n').filter((line) => line.trim() !== '')
   for (const [i, header] of lines.entries()) {
-    const between = /[,;\t]/.exec(header)?.[0] ?? ','
+    const separator = /[,;\t]/.exec(header)?.[0] ?? ','
     const cells = (line = ''): string[] =>
-      line.split(between).map((cell) => cell.trim().replace(/^"(.*)"$/, '$1'))
-    const names = cells(header).map(named)
+      line.split(separator).map((cell) => cell.trim().replace(/^"(.*)"$/, '$1'))
+    const names = cells(header).map(normaliseName)
     if (!names.includes('accesskeyid') || names.length < 2) continue
     const row = cells(lines[i + 1]).flatMap((value, at) =>
       value === '' ? [] : [[names[at] ?? '', value] as const],
@@ -107,10 +109,10 @@ function inTable(text: string): Profile[] | null {
   return null
 }
 
-/** `name = value`, `NAME: value`, `export NAME="value"`, and the forms of Windows' shells. */
+/** Matches `name = value`, `NAME: value`, `export NAME="value"` and the equivalents in Windows shells. */
 const LINE = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
 
-function inLines(text: string): Profile[] {
+function parseAssignments(text: string): Profile[] {
   const profiles: { name: string | null; values: Map<string, string> }[] = [{ name: null, values: new Map() }]
   for (const line of text.split('\n')) {
     const section = /^\s*\[\s*(?:profile\s+)?(.*?)\s*\]/.exec(line)?.[1]
@@ -118,12 +120,12 @@ function inLines(text: string): Profile[] {
     const [, name = '', rawValue = ''] = section === undefined ? (LINE.exec(line) ?? []) : []
     const value = unquoted(rawValue)
     const { values } = profiles.at(-1) ?? { values: new Map() }
-    if (value !== '' && !values.has(named(name))) values.set(named(name), value)
+    if (value !== '' && !values.has(normaliseName(name))) values.set(normaliseName(name), value)
   }
   return profiles
 }
 
-/** Without quotes, comment or semicolon. Keys have no spaces. */
+/** Strips quotes and a trailing comment or semicolon from a value. S3 keys contain no spaces. */
 function unquoted(text: string): string {
   const [, quoted] = /^\s*(?:"([^"]*)"|'([^']*)')/.exec(text)?.filter((part) => part !== undefined) ?? []
   return quoted ?? /^\s*(\S+)\s*(?:[#;].*)?$/.exec(text)?.[1] ?? ''

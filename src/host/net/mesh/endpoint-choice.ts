@@ -1,6 +1,6 @@
 /**
- * Chooses which endpoint WireGuard tries for a peer. WireGuard stamps handshakes by the wall clock, which may
- * jump, so ages count from when one was first seen. Pure.
+ * Chooses which endpoint WireGuard tries for a peer, without doing any I/O. WireGuard's handshake timestamps use the
+ * wall clock, which may jump, so a handshake's age is tracked on the monotonic clock once it has been seen.
  */
 
 import type { PathKind } from '../../../core/plan/orders.ts'
@@ -10,22 +10,22 @@ import type { WireguardPeer } from './wg.ts'
 export interface EndpointSearch {
   readonly candidates: readonly string[]
   readonly tried: string | null
-  /** -Infinity while the path works. */
+  /** When the current endpoint was set, or -Infinity while the path works. */
   readonly triedAt: number
-  /** In use, but no longer named by the peer, nor heard from since. */
+  /** The current endpoint, if the peer has stopped advertising it and no packet has arrived since. */
   readonly withdrawn: WithdrawnEndpoint | null
-  /** Tried since the path last worked. */
+  /** The endpoints that were tried since the path last worked. */
   readonly past: readonly string[]
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
-   * Bytes received when the path's tunnel broke; null once more came. Until then the last handshake proves
-   * only the tunnel.
+   * The received-bytes counter when the TCP tunnel broke, or null once more data has arrived. Until then, the last
+   * handshake does not prove that a direct path works.
    */
   readonly cutBytes: number | null
-  /** Since then the peer is heard without a handshake. */
+  /** When packets from the peer were first seen, as long as no handshake has completed. */
   readonly heardAt: number | null
-  /** See `isCrossed` below. */
+  /** Whether the handshake was already restarted because both sides initiated one simultaneously. */
   readonly isRepeated: boolean
   readonly at: number
 }
@@ -39,16 +39,16 @@ export interface EndpointChoice {
   readonly state: EndpointSearch
   readonly path: PathKind
   readonly why: string
-  /** For WireGuard; null keeps its own. */
+  /** The endpoint to set in WireGuard, or null to keep the current one. */
   readonly endpoint: string | null
   readonly isAnew: boolean
 }
 
 /**
- * A working path keeps WireGuard's endpoint, which roams with the peer, unless the peer has replaced it.
- * Otherwise each candidate gets {@link CANDIDATE_MS} in turn, the untried first. The tunnel is the second,
- * for peers whose best address fails.
- * @param repeats true on one side of each pair
+ * Chooses a peer's endpoint. A working path keeps its endpoint, which roams with the peer, unless the peer has
+ * advertised a replacement. Otherwise each candidate is tried for {@link CANDIDATE_MS}, untried ones first. The tunnel
+ * comes second, as the fallback for the peer's best address.
+ * @param repeats whether this side restarts the handshake after a collision; true on one side of each pair
  */
 export function chooseEndpoint(
   before: EndpointSearch | null,
@@ -63,22 +63,23 @@ export function chooseEndpoint(
   const handshake = handshakeOf(before, seen, now, wallMs)
   const isFresh = handshake.stampS !== null && now - handshake.handshakeAt < HANDSHAKE_FRESH_MS
   const used = seen?.endpoint ?? null
-  // An earlier tunnel's, or an earlier run's.
-  const isCut = used !== null && isTunnelEndpoint(used) && used !== tunnel
+  // WireGuard may still point at the loopback socket of a closed tunnel, possibly from before a daemon restart.
+  const isTunnelGone = used !== null && isTunnelEndpoint(used) && used !== tunnel
   const receivedBytes = seen?.receivedBytes ?? 0
-  const cutBytes = isCut || before?.cutBytes === receivedBytes ? receivedBytes : null
+  const cutBytes = isTunnelGone || before?.cutBytes === receivedBytes ? receivedBytes : null
   const isRelayed = used !== null && used === tunnel
-  const path = !isFresh || isCut ? 'none' : isRelayed ? 'relayed' : cutBytes === null ? 'direct' : 'none'
-  const isHalf = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
-  const heardAt = isHalf ? (before?.heardAt ?? now) : null
-  // Both began a handshake at once, as machines do that learn of each other from one plan. Each drops the
-  // answer to its own, and WireGuard retries only after five seconds.
-  const isCrossed = heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS && !isCut
-  const isOnceMore = repeats && isCrossed && before?.isRepeated !== true
+  const path =
+    !isFresh || isTunnelGone ? 'none' : isRelayed ? 'relayed' : cutBytes === null ? 'direct' : 'none'
+  const isHandshakePending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
+  const heardAt = isHandshakePending ? (before?.heardAt ?? now) : null
+  // Handshakes collide when two machines learn of each other from the same plan and initiate simultaneously. Each drops
+  // the response to its own initiation, and WireGuard retries only after five seconds.
+  const hasCollided = heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS && !isTunnelGone
+  const shouldRestart = repeats && hasCollided && before?.isRepeated !== true
   const withdrawn = withdrawnOf(before, candidates, used, receivedBytes)
-  const endpoint = isOnceMore
+  const endpoint = shouldRestart
     ? used
-    : isCut && tunnel !== null
+    : isTunnelGone && tunnel !== null
       ? tunnel
       : path === 'none'
         ? nextCandidate(before, candidates, seen, now)
@@ -88,9 +89,9 @@ export function chooseEndpoint(
   const past = path === 'none' ? (before?.past ?? []) : []
   return {
     path,
-    why: whyOf(path, isCut, handshake.stampS !== null, isFresh),
+    why: whyOf(path, isTunnelGone, handshake.stampS !== null, isFresh),
     endpoint,
-    isAnew: endpoint !== null && seen !== null && (isOnceMore || isUnheard(seen)),
+    isAnew: endpoint !== null && seen !== null && (shouldRestart || isUnheard(seen)),
     state: {
       candidates,
       ...handshake,
@@ -98,9 +99,9 @@ export function chooseEndpoint(
       withdrawn,
       past: candidates.filter((each) => past.includes(each) || each === (endpoint ?? used)),
       heardAt,
-      isRepeated: path === 'none' && (isOnceMore || before?.isRepeated === true),
+      isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
       at: now,
-      // A path is lost only after a long silence, so its endpoint has had its time.
+      // When a working path fails, the next candidate is tried at once, because detecting the failure took long.
       ...(endpoint !== null
         ? { tried: endpoint, triedAt: now }
         : path !== 'none'
@@ -110,9 +111,9 @@ export function chooseEndpoint(
   }
 }
 
-function whyOf(path: PathKind, isCut: boolean, hadHandshake: boolean, isFresh: boolean): string {
+function whyOf(path: PathKind, isTunnelGone: boolean, hadHandshake: boolean, isFresh: boolean): string {
   if (path !== 'none') return 'handshakes succeed'
-  if (isCut) return 'its tunnel is gone'
+  if (isTunnelGone) return 'its tunnel is gone'
   if (!hadHandshake) return 'no handshake yet'
   return isFresh
     ? 'nothing received since its tunnel was lost'
@@ -128,7 +129,7 @@ function handshakeOf(before: EndpointSearch | null, seen: WireguardPeer | null, 
   const stampS = seen?.handshakeS ?? null
   if (stampS === null) return { stampS, handshakeAt: 0 }
   if (before !== null && before.stampS === stampS) return { stampS, handshakeAt: before.handshakeAt }
-  // A changed stamp is younger than the previous look, whatever the wall clock says.
+  // A new handshake happened after the previous poll, which bounds its age even if the wall clock has jumped.
   const oldest = before === null ? Number.POSITIVE_INFINITY : now - before.at
   return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), oldest) }
 }
@@ -148,7 +149,7 @@ function withdrawnOf(
 ): WithdrawnEndpoint | null {
   if (used === null || candidates.includes(used)) return null
   if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
-  // Behind a symmetric NAT the peer names no endpoint, and this one goes on working.
+  // Keep an unadvertised endpoint if packets still arrive: a peer behind a symmetric NAT cannot advertise one.
   const known = before?.withdrawn ?? null
   return known?.endpoint === used && known.bytes === bytes ? known : null
 }
@@ -162,12 +163,12 @@ function nextCandidate(
   const first = candidates[0]
   if (first === undefined) return null
   if (seen === null || seen.endpoint === null) return first
-  // The interface is from an earlier run: the endpoint in use gets its full time.
+  // The interface predates this run of the daemon, so give its current endpoint a full trial period.
   if (before === null) return null
   if (isWithdrawn(before, candidates, before.tried)) return first
   const fresh = candidates.find((candidate) => !before.past.includes(candidate))
-  const isHasty = fresh !== undefined && isUnheard(seen) && !before.isRepeated
-  if (now - before.triedAt < (isHasty ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
+  const isShortTrial = fresh !== undefined && isUnheard(seen) && !before.isRepeated
+  if (now - before.triedAt < (isShortTrial ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
   const next = fresh ?? candidates[(candidates.indexOf(before.tried ?? '') + 1) % candidates.length] ?? first
   return next === seen.endpoint && next === before.tried ? null : next
 }

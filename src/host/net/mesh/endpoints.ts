@@ -1,4 +1,4 @@
-/** Where others find this machine's WireGuard, and its LAN address. */
+/** Lists the WireGuard endpoints and the LAN address that this machine advertises. */
 import { isIPv4 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -18,8 +18,8 @@ const ADDRESSES_MAX = 32
 export const PUNCHED_ENDPOINTS_MAX = 8
 
 /**
- * The LAN's come first, then the user's VPNs', then those that lead to no other machine.
- * @param outside public endpoints, which follow the LAN's
+ * Builds the event that lists this machine's addresses: LAN first, then the user's VPNs, then virtual interfaces.
+ * @param outside public endpoints, which are listed after the LAN endpoints
  */
 export function addressesEvent(
   addresses: readonly Multiaddr[],
@@ -37,7 +37,7 @@ export function addressesEvent(
   const ips = ipsOf(ordered)
   const ofLan = ordered.filter((address) => rank(address) === 0)
   const all = endpointsAt(ordered, meshPort)
-  // Leaves room for the public ones beside a week of daily IPv6 addresses.
+  // Cap the LAN endpoints, or a week of temporary IPv6 addresses would crowd out the public endpoints.
   const near = endpointsAt(ofLan, meshPort).slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
   return {
     kind: 'addresses',
@@ -51,7 +51,7 @@ export function addressesEvent(
 export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): string[] =>
   ipsOf(addresses).map((ip) => endpointAt(ip, meshPort))
 
-/** In another home, another machine may have them. */
+/** Returns the endpoints on all local addresses. A peer at another site may have the same private addresses. */
 export const ownEndpoints = (
   meshPort: number,
   interfaces: Interfaces = networkInterfaces(),

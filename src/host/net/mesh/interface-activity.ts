@@ -1,4 +1,4 @@
-/** Tells by packet counters, from a file, when to read WireGuard's state, which costs a process. Pure. */
+/** Uses the interface's packet counters, which are cheap to read, to decide when `wg show` is worth running. */
 import { POLL_BUSY_MS, POLL_TALKING_MS, PRESENCE_MS, PRESENCE_QUIET_MS } from './mesh-timing.ts'
 
 export interface PacketCounters {
@@ -9,10 +9,10 @@ export interface PacketCounters {
 const NONE: PacketCounters = { sent: 0, received: 0 }
 
 export class InterfaceActivity {
-  #lookedAt = 0
-  /** At the last look, data went to a silent peer. */
-  #isDoubted = false
-  #atLook = NONE
+  #polledAt = 0
+  /** Whether the last poll found that data sent to some peer got no reply. */
+  #hasUnansweredData = false
+  #atLastPoll = NONE
   #last = NONE
   #isQuiet = false
 
@@ -21,18 +21,18 @@ export class InterfaceActivity {
   }
 
   looked(packets: PacketCounters, isDoubted: boolean, now: number): void {
-    this.#lookedAt = now
-    this.#isDoubted = isDoubted
-    this.#atLook = packets
+    this.#polledAt = now
+    this.#hasUnansweredData = isDoubted
+    this.#atLastPoll = packets
     this.#last = packets
   }
 
-  /** Whether a path may be dead. To be called about once a second. */
+  /** Whether WireGuard should be polled now because a path may be dead. Call about once a second. */
   isDue(packets: PacketCounters, now: number): boolean {
     const isAnswered = packets.received !== this.#last.received
     this.#isQuiet = !isAnswered && packets.sent === this.#last.sent
     this.#last = packets
-    const apartMs = isAnswered && !this.#isDoubted ? POLL_TALKING_MS : POLL_BUSY_MS
-    return packets.sent !== this.#atLook.sent && now - this.#lookedAt >= apartMs - POLL_BUSY_MS / 2
+    const intervalMs = isAnswered && !this.#hasUnansweredData ? POLL_TALKING_MS : POLL_BUSY_MS
+    return packets.sent !== this.#atLastPoll.sent && now - this.#polledAt >= intervalMs - POLL_BUSY_MS / 2
   }
 }

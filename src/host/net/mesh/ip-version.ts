@@ -1,13 +1,13 @@
 import ipaddr from 'ipaddr.js'
 import { hostOfEndpoint } from './usable-peers.ts'
 
-/** @param endpoints may be empty: machines in another home often have this one's */
+/** Whether this machine shares an IP version with a peer. Assumes so if the peer has no usable endpoints. */
 export function haveCommonIpVersion(endpoints: readonly string[], own: Iterable<string>): boolean {
   const kinds = new Set([...own].map(kindOf))
   return endpoints.length === 0 || endpoints.map(hostOfEndpoint).some((ip) => kinds.has(kindOf(ip)))
 }
 
-/** Routers hand out fd00::/8 even without IPv6 from the provider. */
+/** Classifies an address by IP version and scope. Routers assign fd00::/8 even without IPv6 internet access. */
 function kindOf(text: string): string {
   const ip = text.replace(/%.*/, '')
   if (!ipaddr.isValid(ip)) return 'none'

@@ -1,12 +1,12 @@
 /**
- * Kernel routes into the mesh. Programs such as systemd-networkd remove foreign routes, so a socket shows
- * every few seconds where a packet into the mesh would go.
+ * Maintains the kernel routes into the mesh. Programs such as systemd-networkd remove foreign routes, so a UDP socket
+ * checks every few seconds how a packet to the mesh would be routed.
  *
- * **To Kubernetes Services,** without a default route: kube-proxy redirects such traffic only once the kernel
- * has found a route. Table `default` (253) is read last, so a real default route wins.
+ * Kubernetes Services need a route on machines without a default route, because kube-proxy redirects traffic only after
+ * the route lookup. That route is in table `default` (253), which is consulted last, so a real default route wins.
  *
- * **To the machines,** if a VPN's table is read first: Tailscale's `10.0.0.0/8` or exit node would take all
- * mesh traffic. A policy rule sends the mesh's range to the main table.
+ * If a VPN's table is consulted first, such as Tailscale's with `10.0.0.0/8` or an exit node, it would capture all mesh
+ * traffic. A policy rule then sends the mesh range to the main table.
  */
 import { createSocket } from 'node:dgram'
 import { isIPv4 } from 'node:net'
@@ -18,11 +18,11 @@ import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
 import { runNetworkTool } from './network-tools.ts'
 
-/** Tailscale's rules begin at 5210. */
+/** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
 const PRIORITY = 5_100
-const APART_MS = 60_000
-/** Then only once in {@link APART_MS}. One proves nothing: a route may be removed just after it was added. */
-const VAIN_MAX = 3
+const REPAIR_INTERVAL_MS = 60_000
+/** After this many failed route repairs, retries slow down. A single failure may be a race with another program. */
+const FAILED_REPAIRS_MAX = 3
 const ANY_PORT = 9
 
 interface KernelRoutesOptions {
@@ -35,51 +35,51 @@ interface KernelRoutesOptions {
 export class KernelRoutes {
   readonly #ports: KernelRoutesOptions
   #nextAt = Number.NEGATIVE_INFINITY
-  /** Tries in a row after which a route was still missing. */
-  #vain = 0
-  /** Null until known. With one table, all this would be in the main one. */
+  /** The number of consecutive repairs after which a route was still missing. */
+  #failedRepairs = 0
+  /** Whether the kernel has policy routing (null until known). Without it, all routes would land in table main. */
   #hasTables: boolean | null = null
 
   constructor(ports: KernelRoutesOptions) {
     this.#ports = ports
   }
 
-  /** The mesh works without most of it, so `ip` may fail. */
+  /** Checks the routes and repairs them if needed. Failed repairs are tolerated, as most routes are optional. */
   async look(order: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextAt
-    if (!isDue && (this.#vain >= VAIN_MAX || (await this.#areThere(order)))) return
-    this.#nextAt = now + APART_MS
+    if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(order)))) return
+    this.#nextAt = now + REPAIR_INTERVAL_MS
     this.#hasTables ??= (await runNetworkTool('ip', ['rule', 'show'])).ok
-    if (this.#hasTables) await this.#mend(order)
-    this.#vain = (await this.#areThere(order)) ? 0 : this.#vain + 1
+    if (this.#hasTables) await this.#repair(order)
+    this.#failedRepairs = (await this.#routesExist(order)) ? 0 : this.#failedRepairs + 1
   }
 
-  async #areThere({ address }: MeshOrder): Promise<boolean> {
+  async #routesExist({ address }: MeshOrder): Promise<boolean> {
     const hosts = this.#ports.services().flatMap((range) => range.split('/')[0] ?? [])
     const services = await Promise.all(hosts.filter((host) => isIPv4(host)).map(sourceAddressTo))
     return (await sourceAddressTo(neighbourOf(address))) === address && !services.includes(null)
   }
 
-  async #mend({ cidr, address }: MeshOrder): Promise<void> {
+  async #repair({ cidr, address }: MeshOrder): Promise<void> {
     const { interfaceName, services, podsBypassMesh, log } = this.#ports
-    // Comes with the address, unless somebody removed it.
+    // The kernel adds the mesh range's route with the address, but another program may have removed the route.
     const text = [
       `route add ${networkOf(cidr)} dev ${interfaceName} scope link src ${address} protocol kernel\n`,
       serviceRoutes(interfaceName, services()),
       `route get ${neighbourOf(address)}\n`,
     ].join('')
-    // Also for a route that forbids the range; some VPNs have one while they are off.
-    const way = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
-    const device = way === null ? 'prohibit' : deviceIn(way.stdout)
+    // The command throws if a `prohibit` route covers the range. Some VPNs install one while disconnected.
+    const route = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
+    const device = route === null ? 'prohibit' : deviceIn(route.stdout)
     if (device === null || device === interfaceName) return
     const own = podsBypassMesh() ? ['iif', 'lo'] : []
     const rule = ['rule', 'add', ...own, ...policyRuleFor(cidr)]
     const marked = await orNull(runNetworkTool('ip', [...rule, 'protocol', 'kernel']))
-    // An older `ip` does not know the mark.
+    // Older versions of `ip rule` do not support the `protocol` argument.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
     const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
-    // If the rule was there already, a route of the main table is in the way, which status reports.
+    // If the rule already existed, the conflicting route is in the main table, and `muster status` reports it.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
@@ -91,7 +91,7 @@ export const policyRuleFor = (cidr: string): string[] => [
   ...['priority', String(PRIORITY)],
 ]
 
-/** `10.43.0.1/16` becomes 10.43.0.0/16: the kernel accepts nothing else. */
+/** Clears the host bits (`10.43.0.1/16` becomes `10.43.0.0/16`), as the kernel requires for routes. */
 const networkOf = (cidr: string): string =>
   `${ipaddr.IPv4.networkAddressFromCIDR(cidr)}/${prefixLength(cidr)}`
 
@@ -118,13 +118,13 @@ function neighbourOf(address: string): string {
   return bytes.with(3, (bytes[3] ?? 0) ^ 2).join('.')
 }
 
-const wayTo = z.array(z.object({ type: z.string().optional(), dev: z.string().optional() })).min(1)
+const routeGetSchema = z.array(z.object({ type: z.string().optional(), dev: z.string().optional() })).min(1)
 
-/** Null for an address of this machine: kube-proxy may keep members' addresses on an interface. */
+/** Returns the device from `ip route get`, or null for a local address (kube-proxy may assign peers' addresses). */
 function deviceIn(text: string): string | null {
   try {
-    const [way] = wayTo.parse(JSON.parse(text.trim().split('\n').at(-1) ?? ''))
-    return way?.type === 'local' ? null : (way?.dev ?? null)
+    const [route] = routeGetSchema.parse(JSON.parse(text.trim().split('\n').at(-1) ?? ''))
+    return route?.type === 'local' ? null : (route?.dev ?? null)
   } catch {
     return null
   }

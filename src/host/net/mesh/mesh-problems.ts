@@ -1,3 +1,4 @@
+/** Defines the errors that the WireGuard mesh reports, each with a hint for the operator. */
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
 import type { PolicyDenial } from '../../base/security-policy.ts'
@@ -17,7 +18,7 @@ export class MeshError extends Error {
 const failure = (code: ProblemCode, message: string, hint: string): MeshError =>
   new MeshError({ code, severity: 'error', message, hint })
 
-/** The route has no device of its own. */
+/** Shown in place of the interface name for a route without a single device, such as a multipath route. */
 const SEVERAL = 'several interfaces'
 
 export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
@@ -27,7 +28,7 @@ export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): Mes
     'set vpn.cidr to a free range before the cluster is founded, or change the local network',
   )
 
-/** Another network came while the mesh was up. */
+/** The error for a local network that appeared inside the mesh range after the mesh was already up. */
 export const rangeTaken = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
   failure(
     'mesh.range-taken',
@@ -107,10 +108,10 @@ export const userspaceFailed = (name: string, how: string): MeshError =>
     `\`LOG_LEVEL=error wireguard-go -f ${name}\` shows why; stop it with Ctrl-C afterwards`,
   )
 
-export const toolFailed = (what: string, said: string): MeshError =>
+export const toolFailed = (what: string, output: string): MeshError =>
   failure(
     'mesh.failed',
-    `${what} failed: ${said.trim().slice(0, 300) || 'no output'}`,
+    `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
     'muster keeps trying; if the problem stays, look at `ip link` and `wg show`, and report it',
   )
 

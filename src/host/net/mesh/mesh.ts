@@ -1,6 +1,6 @@
 /**
- * Brings this machine's WireGuard mesh to a MeshOrder by `ip` and `wg`, and reports MeshFacts. One loop does
- * one thing at a time, and retries.
+ * Reconciles this machine's WireGuard interface with the desired state (MeshOrder) using `ip` and `wg`, and reports the
+ * observed state (MeshFacts). A single loop makes one change at a time and retries failures.
  */
 import { networkInterfaces } from 'node:os'
 import type { NodeId } from '../../../core/base/ids.ts'
@@ -59,19 +59,19 @@ import {
 export interface Mesh {
   apply(order: MeshOrder): void
   facts(): MeshFacts
-  /** From now on, paths can be relayed. */
+  /** Attaches the libp2p network, which enables tunnelled and relayed paths. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
-  /** At once and at each change; null while no interface has it. */
+  /** Calls the listener with the mesh address now and on each change, or with null while it is not assigned. */
   watchAddress(listener: AddressListener): void
   traffic(): Promise<readonly PeerTraffic[]>
   routes(): ReadonlyMap<NodeId, readonly RouteChange[]>
-  /** Where members' WireGuard sends from, as seen here. */
+  /** Returns the source endpoint of each peer's WireGuard packets, as this machine observes it. */
   endpoints(): Promise<ReadonlyMap<NodeId, string>>
-  /** Makes WireGuard begin handshakes with this key, which nobody has, at `ip:port`. Null ends it. */
+  /** Sends handshakes for a dummy key to `ip:port`, so the receiver sees our public port. Null stops them. */
   beacon(publicKey: string, endpoint: string | null): Promise<void>
-  /** The settings say `vpn: {mode: none}`. */
+  /** Whether the mesh is disabled with `vpn: {mode: none}`. */
   isUnwanted(): boolean
-  /** `keep` leaves the interface, and its wireguard-go, for the next run. */
+  /** Stops reconciling. With `keep`, the interface and its wireguard-go stay up for the next daemon run. */
   stop(keep: boolean): Promise<void>
 }
 
@@ -80,19 +80,19 @@ type AddressListener = (address: string | null) => void
 export interface MeshOptions {
   readonly interfaceName: string
   readonly listenPort: number
-  /** Secret: goes to `wg` by standard input only. */
+  /** The WireGuard private key. It is passed to `wg` only on standard input. */
   readonly privateKey: Uint8Array
-  /** Such endpoints lead through the mesh into itself. */
+  /** Identifies cluster-internal addresses. Using one as an endpoint would route the mesh through itself. */
   readonly isInside: IsClusterInternal
   services(): readonly string[]
-  /** Pods reach other machines without the mesh, as with k0s. */
+  /** Whether pods reach other machines without the mesh, as with k0s. */
   podsBypassMesh(): boolean
   onFacts(facts: MeshFacts): void
   readonly log: WriteLog
   count(counter: string): void
 }
 
-/** All but wrong options become problems in the facts. */
+/** Starts the mesh reconciler. Only invalid options throw; other failures are reported in `MeshFacts.problems`. */
 export function startMesh(options: MeshOptions): Mesh {
   if (!/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/.test(options.interfaceName)) {
     throw new RangeError(`${JSON.stringify(options.interfaceName)} is not a valid name for an interface`)
@@ -124,14 +124,14 @@ class MeshReconciler implements Mesh {
   #facts: MeshFacts = { up: false, peers: [], problems: [] }
   #address: string | null = null
   #onAddress: AddressListener = () => undefined
-  /** The run of `wg show` that is under way. It answers all who ask meanwhile. */
+  /** The `wg show` call in progress. Concurrent callers share its result. */
   #reading: Promise<WireguardDump | null> | null = null
   #madeAt: number | null = null
   #changedAt = 0
   #pollAt = 0
   #polledAt = 0
-  #hasNews = false
-  /** The mesh keeps its own back-off, because its passes go on watching the interface meanwhile. */
+  #isPollRequested = false
+  /** When to retry after a failure. The loop's own backoff is not used, as it would pause interface monitoring. */
   #retryAt = 0
   #failures = 0
 
@@ -144,7 +144,7 @@ class MeshReconciler implements Mesh {
     this.#paths = new PeerPaths({
       ...options,
       wireguardPort: options.listenPort,
-      setEndpoint: (peer, endpoint, isNow) => this.#queue.run(() => this.#point(peer, endpoint, isNow)),
+      setEndpoint: (peer, endpoint, isNow) => this.#queue.run(() => this.#setEndpoint(peer, endpoint, isNow)),
       endpoint: async (peer) => {
         const key = this.#paths.to(peer)?.peer.publicKey ?? ''
         return (await readDump(this.#name))?.peers.get(key)?.endpoint ?? null
@@ -152,7 +152,7 @@ class MeshReconciler implements Mesh {
       routes: () => this.#routes,
       uplinks: () => this.#uplinks,
       onNews: () => {
-        this.#hasNews = true
+        this.#isPollRequested = true
         this.#loop.wake()
       },
     })
@@ -191,7 +191,7 @@ class MeshReconciler implements Mesh {
     return new Map(
       settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
-        // Before a handshake and during a hole punch, the endpoint is only where this machine looks for the other one.
+        // Before a handshake and during hole punching, the endpoint is only a candidate, not an observed source.
         return peer?.endpoint == null || peer.handshakeS === null || isPunching
           ? []
           : [[id, peer.endpoint] as const]
@@ -203,7 +203,7 @@ class MeshReconciler implements Mesh {
     const isKnown = this.#beacons.delete(publicKey)
     if (this.#address === null || (endpoint === null && !isKnown)) return
     if (endpoint !== null) this.#beacons.add(publicKey)
-    await this.#queue.run(() => this.#tell(beaconArguments(publicKey, endpoint)))
+    await this.#queue.run(() => this.#wgSet(beaconArguments(publicKey, endpoint)))
   }
 
   #read(): Promise<WireguardDump | null> {
@@ -240,12 +240,12 @@ class MeshReconciler implements Mesh {
       await this.#reconcile(order)
       this.#report(order)
     }
-    return this.#restMs()
+    return this.#sleepMs()
   }
 
-  #restMs(): number {
-    const isWell = this.#applied === this.#order && this.#problem === null
-    const due = isWell ? this.#lookAt : this.#retryAt
+  #sleepMs(): number {
+    const isReconciled = this.#applied === this.#order && this.#problem === null
+    const due = isReconciled ? this.#nextPollAt : this.#retryAt
     const isDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
     return Math.min(Math.max(due - performance.now(), 0), isDirect ? this.#activity.restMs : PRESENCE_MS)
   }
@@ -255,22 +255,22 @@ class MeshReconciler implements Mesh {
     const none = order.mode === 'none'
     const interfaces = networkInterfaces()
     if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces))
-      this.#lose(now)
-    const isRerouted = !none && this.#lookBehind(order)
+      this.#onInterfaceLost(now)
+    const isRerouted = !none && this.#refreshRoutes(order)
     try {
-      const beside = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
-      if (!none && this.#roaming.isDue(beside, this.#paths.connected, now))
-        await this.#queue.run(() => this.#show())
+      const localAddresses = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
+      if (!none && this.#roaming.isDue(localAddresses, this.#paths.connected, now))
+        await this.#queue.run(() => this.#sendKeepalives())
       if (this.#applied !== order || this.#problem !== null) {
         if (now < this.#retryAt) return
-        await (none ? this.#withdraw(order) : this.#bringUp(order))
+        await (none ? this.#tearDown(order) : this.#bringUp(order))
         this.#applied = order
         this.#changedAt = performance.now()
         this.#pollAt = this.#changedAt + (none ? POLL_QUIET_MS : POLL_FAST_MS)
-        this.#solve()
-      } else if (isRerouted || now >= this.#lookAt || (!none && this.#isDoubtful(now))) {
+        this.#clearProblem()
+      } else if (isRerouted || now >= this.#nextPollAt || (!none && this.#mayHaveDeadPath(now))) {
         this.#pollAt = now + POLL_QUIET_MS
-        this.#hasNews = false
+        this.#isPollRequested = false
         if (!none) await this.#queue.run(() => this.#poll())
       }
       if (this.#applied === order && !none) await this.#kernelRoutes.look(order, false)
@@ -279,12 +279,12 @@ class MeshReconciler implements Mesh {
     }
   }
 
-  /** Without a network there is no other path. */
-  #isDoubtful(now: number): boolean {
+  /** Whether traffic suggests polling for dead paths. Without libp2p there is no fallback, so this is false. */
+  #mayHaveDeadPath(now: number): boolean {
     return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
   }
 
-  #lookBehind({ cidr }: MeshOrder): boolean {
+  #refreshRoutes({ cidr }: MeshOrder): boolean {
     const routes = readKernelRoutes()
     if (routes === this.#routes) return false
     this.#routes = routes
@@ -294,18 +294,18 @@ class MeshReconciler implements Mesh {
     return JSON.stringify([...this.#podRoutes]) !== before
   }
 
-  get #lookAt(): number {
-    return this.#hasNews ? this.#newsAt : this.#pollAt
+  get #nextPollAt(): number {
+    return this.#isPollRequested ? this.#earliestPollAt : this.#pollAt
   }
 
-  /** Members cause changes, and each look runs `wg`. */
-  get #newsAt(): number {
+  /** The earliest time for an event-triggered poll. It is rate-limited, as peers trigger it and it runs `wg`. */
+  get #earliestPollAt(): number {
     return this.#polledAt + POLL_FAST_MS
   }
 
-  /** The interface may be from an earlier order or run. */
-  async #withdraw(order: MeshOrder): Promise<void> {
-    // Each change of the members is a new order.
+  /** Removes an interface left by an earlier configuration or daemon run when the mesh is disabled. */
+  async #tearDown(order: MeshOrder): Promise<void> {
+    // Every membership change calls this again, but the interface needs to be removed only once.
     if (this.#applied?.mode === 'none') return
     this.#paths.allowTunnels(false)
     this.#paths.admit([], order)
@@ -320,9 +320,9 @@ class MeshReconciler implements Mesh {
     await this.#queue.run(() => this.#poll())
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const lines = linkCommands(this.#name, link, order, endpoints, seen)
-    if (lines !== '') this.#expect('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
+    if (lines !== '') this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
     await this.#kernelRoutes.look(order, true)
-    // Only now is the port WireGuard's, so no other program gets what comes through the tunnels.
+    // Enable tunnels only after WireGuard has bound its port, so that no other program receives their datagrams.
     this.#paths.allowTunnels(true)
   }
 
@@ -369,21 +369,21 @@ class MeshReconciler implements Mesh {
 
     for (const { path, step } of steps) path.take(step, now)
     this.#activity.looked(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
-    this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#newsAt)
+    this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#earliestPollAt)
     if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
   }
 
-  async #point(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void> {
+  async #setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void> {
     const key = this.#paths.to(peer)?.peer.publicKey
     if (key === undefined) return
-    await this.#tell(endpointArguments(key, endpoint, isNow))
+    await this.#wgSet(endpointArguments(key, endpoint, isNow))
   }
 
-  /** Lets all peers know where this machine is. */
-  async #show(): Promise<void> {
+  /** Sends a keepalive on every working path, so that peers learn this machine's current address. */
+  async #sendKeepalives(): Promise<void> {
     const paths = this.#paths.all.filter(({ isWorking, isPunching }) => isWorking && !isPunching)
     const args = paths.flatMap(({ peer }) => endpointArguments(peer.publicKey, null, true))
-    if (args.length > 0) await this.#tell(args)
+    if (args.length > 0) await this.#wgSet(args)
   }
 
   async #set(wanted: WantedInterface, dump: WireguardDump): Promise<void> {
@@ -391,11 +391,11 @@ class MeshReconciler implements Mesh {
     if (args.length === 0) return
     this.#options.count('mesh.wg.set')
     const secret = { secret: `${keyText(this.#options.privateKey)}\n` }
-    await this.#tell(args, needsKey ? secret : undefined)
+    await this.#wgSet(args, needsKey ? secret : undefined)
   }
 
-  async #tell(args: readonly string[], stdin?: { readonly secret: string }): Promise<void> {
-    this.#expect('wg', await runNetworkTool('wg', ['set', this.#name, ...args], stdin))
+  async #wgSet(args: readonly string[], stdin?: { readonly secret: string }): Promise<void> {
+    this.#checkResult('wg', await runNetworkTool('wg', ['set', this.#name, ...args], stdin))
   }
 
   #pollMs(now: number): number {
@@ -404,7 +404,7 @@ class MeshReconciler implements Mesh {
     return since < FAST_PHASE_MS ? POLL_FAST_MS : since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
   }
 
-  #expect(tool: NetworkTool, outcome: ProgramOutcome): void {
+  #checkResult(tool: NetworkTool, outcome: ProgramOutcome): void {
     if (outcome.ok) return
     if (outcome.stderr.includes('Address already in use')) {
       this.#paths.allowTunnels(false)
@@ -413,8 +413,8 @@ class MeshReconciler implements Mesh {
     throw toolFailed(tool, outcome.stderr)
   }
 
-  /** An interface that is lost for the first time is made again at once. */
-  #lose(now: number): void {
+  /** Handles the disappearance of the interface. It is recreated at once the first time, then with backoff. */
+  #onInterfaceLost(now: number): void {
     this.#applied = null
     for (const path of this.#paths.all) path.forget()
     this.#options.count('mesh.interface.lost')
@@ -438,7 +438,7 @@ class MeshReconciler implements Mesh {
     return backOffMs(this.#failures, RETRY_MIN_MS, RETRY_MAX_MS)
   }
 
-  #solve(): void {
+  #clearProblem(): void {
     if (this.#problem === null) return
     this.#options.log('info', 'mesh.problem.solved', { code: this.#problem.code })
     this.#problem = null

@@ -1,4 +1,4 @@
-/** This machine's links and routes, from `ip`: whether the mesh's range is free, and its MTU. */
+/** Reads this machine's links and routes with `ip`, to check that the mesh range is free and to choose the MTU. */
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
@@ -27,7 +27,7 @@ export type IpRoute = z.infer<typeof routeSchema>
 
 export interface NetworkSurvey {
   readonly links: readonly IpLink[]
-  /** IPv4, table main. */
+  /** The IPv4 routes of the main table. */
   readonly routes: readonly IpRoute[]
 }
 
@@ -49,7 +49,7 @@ export function parseSurvey(text: string): NetworkSurvey | null {
   if (links === undefined) return null
   try {
     return {
-      // Some releases of `ip` print an empty object for nothing.
+      // Skip entries that do not parse: some versions of `ip` print empty objects.
       links: z
         .array(z.unknown())
         .parse(JSON.parse(links))
@@ -72,9 +72,7 @@ export function hasAddress(link: IpLink, address: string, cidr: string): boolean
   return link.addr_info.some((entry) => entry.local === address && entry.prefixlen === prefixLength(cidr))
 }
 
-/**
- * `ip -batch` lines. With the range's prefix length, the kernel adds and removes the range's route by itself.
- */
+/** Returns `ip -batch` lines that set the address and MTU. The kernel derives the mesh route from the prefix length. */
 export function linkChange(
   name: string,
   link: IpLink | null,
@@ -109,8 +107,8 @@ export function linkCommands(
 }
 
 /**
- * A default route does not count, because the mesh's own is more specific. Neither does one for all private
- * addresses via a router: no such network need exist.
+ * Finds a route that overlaps the mesh range. Default routes are ignored because the mesh route is more specific. Wider
+ * routes via a gateway, such as 10.0.0.0/8, are ignored because they do not imply that the range is in use.
  */
 export function overlappingRoute(cidr: string, routes: readonly IpRoute[], own: string): IpRoute | null {
   const range = ipaddr.IPv4.parseCIDR(cidr)
@@ -125,9 +123,8 @@ export function overlappingRoute(cidr: string, routes: readonly IpRoute[], own: 
 }
 
 /**
- * A route that takes the range's packets elsewhere, or an address of this machine in the range. A wider
- * route, which may come with any DHCP or VPN, is no conflict. Nor is kube-proxy, which may keep members'
- * addresses on an interface.
+ * Finds a route that would divert mesh traffic, or a local address in the mesh range. Wider routes, as from DHCP or a
+ * VPN, do not conflict. Pod interfaces are ignored, because kube-proxy may assign members' addresses to one.
  */
 export function conflictingRoute(
   cidr: string,
@@ -143,10 +140,9 @@ export function conflictingRoute(
 }
 
 /**
- * The least of the links to the endpoints, less 60 bytes for IPv4 or 80 for IPv6: WireGuard adds 32 bytes,
- * UDP 8, and the outer header 20 or 40.
- *
- * Never above the default: only the first hop is visible here, and a peer may later be reached over IPv6.
+ * Computes the mesh MTU: the smallest MTU of the links to the endpoints, minus 60 bytes for IPv4 or 80 for IPv6
+ * (WireGuard 32, UDP 8, IP 20 or 40). The result never exceeds the default, because only the first hop is visible and a
+ * peer may later be reached over IPv6.
  */
 export function meshMtu(endpoints: readonly string[], { links, routes }: NetworkSurvey, own: string): number {
   const mtuOf = new Map(links.map((link) => [link.ifname, link.mtu]))
@@ -156,7 +152,7 @@ export function meshMtu(endpoints: readonly string[], { links, routes }: Network
     const isInside = devices.some((device) => device === own || isPodInterface(device))
     return prefix === null || isInside ? [] : [{ prefix, devices }]
   })
-  // IPv6 is assumed to leave by IPv4's default route.
+  // Assume that IPv6 traffic uses the same interface as the IPv4 default route.
   const fallback = prefixes.find(({ prefix }) => prefix[1] === 0)?.devices ?? []
   let mtu = MTU_DEFAULT
   for (const host of new Set(endpoints.map((endpoint) => endpoint.slice(0, endpoint.lastIndexOf(':'))))) {

@@ -7,7 +7,7 @@ import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
 export type NetworkTool = 'ip' | 'wg'
 
-/** The daemon's own environment may hold a secret. */
+/** Returns a minimal environment for child processes, because the daemon's environment may contain secrets. */
 export const toolEnvironment = (): Record<string, string> => ({
   PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin',
   LC_ALL: 'C',

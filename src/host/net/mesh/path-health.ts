@@ -1,19 +1,19 @@
 /**
- * Tells by WireGuard's counters when hole punching is due: for a relayed path with growing pauses, for a
- * direct one if data gets no answer. Pure.
+ * Uses WireGuard's byte counters to decide when to try hole punching: with exponential backoff on a relayed path, and
+ * on a direct path when sent data gets no reply.
  */
 import type { PathKind } from '../../../core/plan/orders.ts'
 import { POLL_BUSY_MS, PUNCH_MAX_MS, PUNCH_MIN_MS } from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
 
-/** More is data, or its answer. */
+/** The size of a WireGuard keepalive. A byte counter that grows by more indicates real traffic. */
 const KEEPALIVE_BYTES = 32
-/** Then unanswered data makes a path suspect. */
-const SILENT_MS = 2 * POLL_BUSY_MS
-/** Each wrong suspicion doubles that. */
+/** A path is suspected to be dead once sent data has gone unanswered for this long. */
+const UNANSWERED_MS = 2 * POLL_BUSY_MS
+/** Each false alarm doubles the timeout for unanswered data, up to this many times. */
 const DOUBLINGS_MAX = 3
-/** So often in a row a talking peer was heard. */
-const TALKING_LOOKS = 2
+/** A direct path's failure count is reset after this many consecutive polls with received data. */
+const HEALTHY_POLLS = 2
 
 export interface PathHealth {
   readonly path: PathKind
@@ -21,7 +21,7 @@ export interface PathHealth {
   readonly at: number
   readonly receivedBytes: number
   readonly sentBytes: number
-  /** How long data goes unanswered. Two looks may lie within one round trip. */
+  /** How long sent data has gone unanswered. Counting polls would not work: two may fall within one round trip. */
   readonly silentMs: number
   readonly answered: number
   readonly failures: number
@@ -43,11 +43,11 @@ export function nextPathHealth(
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // After a pause, data may have just left.
+  // Cap the time added, because after a long gap between polls the data may have been sent only just now.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
-  // Its silence has a new reason.
-  const isFresh = hasMoved || (path === 'direct' && answered >= TALKING_LOOKS)
+  // Reset the backoff if the peer moved or the direct path works again, because a later failure has a new cause.
+  const isFresh = hasMoved || (path === 'direct' && answered >= HEALTHY_POLLS)
   return {
     path,
     since: before.since,
@@ -62,21 +62,21 @@ export function nextPathHealth(
 }
 
 export const isSilent = ({ path, silentMs, failures }: PathHealth): boolean =>
-  path === 'direct' && silentMs >= SILENT_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
+  path === 'direct' && silentMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
 
-/** Once per silence. The relayed connection may be dead. */
+/** Whether a relayed path has just exceeded the timeout for unanswered data, so its connection may be dead. */
 export const fellSilent = (before: PathHealth | null, { path, silentMs }: PathHealth): boolean =>
-  path === 'relayed' && silentMs >= SILENT_MS && (before?.silentMs ?? 0) < SILENT_MS
+  path === 'relayed' && silentMs >= UNANSWERED_MS && (before?.silentMs ?? 0) < UNANSWERED_MS
 
 export const isDoubtful = ({ path, silentMs }: PathHealth): boolean =>
-  silentMs > 0 && (path === 'direct' || (path === 'relayed' && silentMs < SILENT_MS))
+  silentMs > 0 && (path === 'direct' || (path === 'relayed' && silentMs < UNANSWERED_MS))
 
-export const isPunchingDue = (outlook: PathHealth, now: number): boolean =>
-  outlook.path === 'relayed' ? now >= outlook.punchAt : isSilent(outlook)
+export const isPunchingDue = (health: PathHealth, now: number): boolean =>
+  health.path === 'relayed' ? now >= health.punchAt : isSilent(health)
 
-export const afterPunching = (outlook: PathHealth, now: number): PathHealth => ({
-  ...outlook,
+export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
+  ...health,
   silentMs: 0,
-  failures: outlook.failures + 1,
-  punchAt: now + Math.min(PUNCH_MIN_MS * 2 ** (outlook.failures + 1), PUNCH_MAX_MS),
+  failures: health.failures + 1,
+  punchAt: now + Math.min(PUNCH_MIN_MS * 2 ** (health.failures + 1), PUNCH_MAX_MS),
 })

@@ -1,6 +1,6 @@
 /**
- * Path MTU discovery per peer, with full packets through WireGuard. Some lines drop fragments: pings pass,
- * but a transfer stalls. Then a route with a lower MTU makes packets smaller.
+ * Probes the path MTU to each peer by sending full-size packets through WireGuard. Some uplinks drop fragments, so
+ * pings pass but transfers stall. In that case the peer gets a route with a lower MTU.
  */
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
@@ -10,20 +10,20 @@ import type { DatagramRoute } from './peer-path.ts'
 import { parseKernelRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
 import { hostOfEndpoint } from './usable-peers.ts'
 
-/** UDP `discard`: nobody offers it, so the peer's kernel answers "port unreachable". */
+/** The UDP discard port. Normally nothing listens there, so the peer's kernel replies "port unreachable". */
 export const DISCARD_PORT = 9
 const FULL_BYTES = MTU_DEFAULT - 28
-const NARROW = ['mtu', String(MTU_MIN)]
+const LOW_MTU = ['mtu', String(MTU_MIN)]
 
-/** Three seconds each, for a path over another uplink. */
+/** The number of probe attempts, of three seconds each. A path needs time to switch to another uplink. */
 const TRIES = 3
-/** A firewall may keep the mesh out until a person opens it. */
-const SILENT_MS = 5 * 60_000
-/** A line may begin to lose long packets at any time. */
-const AGAIN_MS = 30_000
+/** The retry delay when no probe is answered. A firewall may block mesh traffic until an operator opens it. */
+const UNREACHABLE_RETRY_MS = 5 * 60_000
+/** The interval for probing a working path again, because an uplink may start dropping large packets at any time. */
+const REPROBE_MS = 30_000
 /**
- * A direct path is only tried again after it was given this much, so that an idle mesh stays quiet. The first
- * packets of a transfer that stalls are more, and so are the repetitions of a single full one.
+ * A direct path is probed again only after this much traffic, so that an idle mesh sends no probes. The start of a
+ * stalled transfer exceeds this amount, and so do the retransmissions of one full-size packet.
  */
 const IN_USE_BYTES = 6 * 1024
 
@@ -37,12 +37,12 @@ export interface PathMtuOptions {
 export class PathMtu {
   readonly #address: string
   readonly #ports: PathMtuOptions
-  /** Where full packets were tried; null to retry. */
+  /** Identifies the next hop and uplinks that were last probed. Null triggers a new probe. */
   #tried: string | null = null
-  /** Ranges behind the peer with smaller packets; null without. */
-  #narrow: string | null = null
+  /** The peer's pod ranges whose routes have a reduced MTU, or null if the peer's MTU is not reduced. */
+  #lowMtuRanges: string | null = null
   #sentBytes = 0
-  /** Full packets passed a direct path then, after WireGuard had sent this much on it. */
+  /** The time and WireGuard's sent-bytes counter at the last successful full-size probe of a direct path. */
   #passed: { readonly at: number; readonly sentBytes: number } | null = null
 
   constructor(address: string, ports: PathMtuOptions) {
@@ -50,16 +50,17 @@ export class PathMtu {
     this.#ports = ports
   }
 
-  /** @param route over TCP, packets may have any size */
+  /** Probes the MTU if the route has changed or a probe is due. TCP tunnels carry any size and are not probed. */
   saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
-    // A second uplink, such as a mobile one, may carry less.
+    // The uplinks are part of the path's identity, because a backup uplink such as LTE may have a smaller MTU.
     const next = by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
     if (next === null) return
-    const way = `${next},${this.#ports.uplinks()}`
+    const pathKey = `${next},${this.#ports.uplinks()}`
     const before = this.#isDue() ? '' : this.#tried
-    this.#tried = way
-    const done = way === before ? this.#tellPods() : this.#try(way, before === null, by === 'relay')
+    this.#tried = pathKey
+    const done =
+      pathKey === before ? this.#setPodMtu() : this.#probe(pathKey, before === null, by === 'relay')
     done.catch((error: Error) => {
       this.#ports.log('warn', 'mesh.path.untried', { address: this.#address, message: error.message })
     })
@@ -68,65 +69,65 @@ export class PathMtu {
   #isDue(): boolean {
     if (this.#passed === null) return false
     const { at, sentBytes } = this.#passed
-    return performance.now() - at >= AGAIN_MS && Math.abs(this.#sentBytes - sentBytes) >= IN_USE_BYTES
+    return performance.now() - at >= REPROBE_MS && Math.abs(this.#sentBytes - sentBytes) >= IN_USE_BYTES
   }
 
   forget(): void {
     this.#passed = null
     this.#tried = null
-    this.#narrow = null
+    this.#lowMtuRanges = null
   }
 
-  #retry(way: string, afterMs: number): void {
+  #retry(pathKey: string, afterMs: number): void {
     const forget = (): void => {
-      if (this.#tried === way) this.#tried = null
+      if (this.#tried === pathKey) this.#tried = null
     }
     setTimeout(forget, afterMs).unref()
   }
 
-  async #try(way: string, isFirst: boolean, isRelayed: boolean): Promise<void> {
+  async #probe(pathKey: string, isFirst: boolean, isRelayed: boolean): Promise<void> {
     this.#passed = null
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (hasRoute(readKernelRoutes(), name, address)) {
-      // From an earlier run of the daemon.
+      // Keep a reduced-MTU route that an earlier run of the daemon added.
       if (isFirst) {
-        this.#narrow = ''
+        this.#lowMtuRanges = ''
         return
       }
       await runNetworkTool('ip', ['route', 'delete', `${address}/32`, 'dev', name])
-      await this.#tellPods([])
-      this.#narrow = null
+      await this.#setPodMtu([])
+      this.#lowMtuRanges = null
     }
-    const isThere = (bytes?: number): Promise<boolean> => isUdpRefused(address, DISCARD_PORT, bytes)
-    for (let tries = 1; tries <= TRIES && this.#tried === way; tries++) {
-      if (!(await isThere())) continue
-      if (await isThere(FULL_BYTES)) {
-        if (isRelayed) this.#retry(way, AGAIN_MS)
+    const isReachable = (bytes?: number): Promise<boolean> => isUdpRefused(address, DISCARD_PORT, bytes)
+    for (let tries = 1; tries <= TRIES && this.#tried === pathKey; tries++) {
+      if (!(await isReachable())) continue
+      if (await isReachable(FULL_BYTES)) {
+        if (isRelayed) this.#retry(pathKey, REPROBE_MS)
         else this.#passed = { at: performance.now(), sentBytes: this.#sentBytes }
         return
       }
-      // The whole path may have died meanwhile.
-      if (await isThere()) return await this.#narrowTo(way)
+      // Reduce the MTU only if small packets still pass, because the whole path may have failed meanwhile.
+      if (await isReachable()) return await this.#reduceMtu(pathKey)
     }
-    this.#retry(way, SILENT_MS)
+    this.#retry(pathKey, UNREACHABLE_RETRY_MS)
   }
 
-  async #narrowTo(way: string): Promise<void> {
+  async #reduceMtu(pathKey: string): Promise<void> {
     const [address, name] = [this.#address, this.#ports.interfaceName]
-    if (this.#tried !== way) return
+    if (this.#tried !== pathKey) return
     this.#ports.log('info', 'mesh.path.narrow', { address, mtu: MTU_MIN })
-    await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...NARROW])
-    this.#narrow = ''
-    await this.#tellPods()
+    await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...LOW_MTU])
+    this.#lowMtuRanges = ''
+    await this.#setPodMtu()
   }
 
-  /** flannel with `host-gw` has its own routes to the peer's pods, which ignore the MTU of the peer's. */
-  async #tellPods(size: readonly string[] = NARROW): Promise<void> {
+  /** Sets the MTU on the routes to the peer's pods. flannel's `host-gw` routes do not inherit the peer's MTU. */
+  async #setPodMtu(size: readonly string[] = LOW_MTU): Promise<void> {
     const [address, name] = [this.#address, this.#ports.interfaceName]
-    if (this.#narrow === null) return
+    if (this.#lowMtuRanges === null) return
     const ranges = podRoutesIn(this.#ports.routes(), name, `${address}/32`).get(address) ?? []
-    if (size === NARROW && ranges.join() === this.#narrow) return
-    this.#narrow = ranges.join()
+    if (size === LOW_MTU && ranges.join() === this.#lowMtuRanges) return
+    this.#lowMtuRanges = ranges.join()
     for (const range of ranges)
       await runNetworkTool('ip', ['route', 'change', range, 'via', address, 'dev', name, ...size])
   }

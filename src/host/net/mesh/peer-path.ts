@@ -1,9 +1,9 @@
 /**
- * The path to one peer: where its datagrams go, why, and its last changes.
+ * Tracks how WireGuard datagrams reach one peer, and keeps a history of route changes with their reasons.
  *
- *     none ─▶ direct ◀─▶ relay: through a third machine by UDP ◀─▶ tcp: in a tunnel, perhaps through that machine as well
+ *     none ─▶ direct ◀─▶ relay (UDP through a third machine) ◀─▶ tcp (a tunnel, possibly through a third machine)
  *
- * At each look at WireGuard, the mesh asks for the next step, tells WireGuard, and has the path take it.
+ * At each poll, the mesh calls `next` to compute a step, applies the step to WireGuard, and records it with `take`.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeId } from '../../../core/base/ids.ts'
@@ -40,11 +40,11 @@ import type { WireguardPeer } from './wg.ts'
 
 export interface DatagramRoute {
   readonly by: 'none' | 'direct' | 'relay' | 'tcp'
-  /** The peer's, or on loopback a tunnel's. */
+  /** WireGuard's endpoint for the peer: either the peer's address or the loopback address of a tunnel. */
   readonly endpoint: string | null
   readonly via: RelayFacts['via']
   readonly why: string
-  /** To a direct path; null if none is known. */
+  /** What prevents a direct path, or null if no cause is known. */
   readonly obstacle: RelayFacts['obstacle']
 }
 
@@ -59,12 +59,12 @@ export interface PathStep extends EndpointChoice {
   readonly seen: WireguardPeer | null
 }
 
-/** In front of a peer; null for this machine. */
+/** Returns the NAT type of a peer, or of this machine if `peer` is null. */
 export type NatTypeOf = (peer: NodeId | null) => NatType | null
 
 export interface PeerPathOptions extends PathMtuOptions {
   readonly wireguardPort: number
-  /** Null keeps the endpoint. `isNow` also sends a packet. Ignores peers that left the mesh. */
+  /** Sets a peer's endpoint (null keeps it). `isNow` also sends a packet. Ignores peers that left the mesh. */
   setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
   onNews(): void
@@ -73,7 +73,7 @@ export interface PeerPathOptions extends PathMtuOptions {
 }
 
 export interface SharedPathState {
-  /** Null while WireGuard does not have its port. */
+  /** The network on which to open tunnels, or null until WireGuard has bound its port. */
   readonly tunnelNetwork: TunnelNetwork | null
   readonly network: TunnelNetwork | null
   readonly natOf: NatTypeOf
@@ -95,8 +95,8 @@ export class PeerPath {
   #tunnel: PeerTunnel | null = null
   #punching: HolePunching | null = null
   #whyRelayed: RelayFacts['obstacle'] = null
-  /** For round trips: the same object while the path's kind stays. */
-  #way: { readonly address: string }
+  /** The cache key for round-trip times. It is replaced when the path kind changes, to discard old samples. */
+  #rttKey: { readonly address: string }
   #session: string | null
 
   constructor(peer: UsablePeer, session: string | null, ports: PeerPathOptions, shared: SharedPathState) {
@@ -104,7 +104,7 @@ export class PeerPath {
     this.#session = session
     this.#ports = ports
     this.#shared = shared
-    this.#way = { address: peer.address }
+    this.#rttKey = { address: peer.address }
     this.#mtu = new PathMtu(peer.address, ports)
   }
 
@@ -120,7 +120,7 @@ export class PeerPath {
     return this.#changes
   }
 
-  /** Nobody else may set the endpoint then. */
+  /** Whether hole punching is in progress. No other code may set the peer's endpoint during that time. */
   get isPunching(): boolean {
     return this.#punching?.isUnderWay ?? false
   }
@@ -129,9 +129,10 @@ export class PeerPath {
     return this.#health !== null && isDoubtful(this.#health)
   }
 
-  /** The next hole punch; Infinity if none is due, or the peer initiates it. */
+  /** The time of the next hole punching attempt. Infinity if none is scheduled or the peer is the initiator. */
   get punchAt(): number {
-    const isOwn = this.kind === 'relayed' && this.#line?.isOpen === true && this.#tunnel?.isLeading === true
+    const isOwn =
+      this.kind === 'relayed' && this.#tcpTunnel?.isOpen === true && this.#tunnel?.isLeading === true
     return isOwn ? (this.#health?.punchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
   }
 
@@ -143,7 +144,7 @@ export class PeerPath {
     wallMs: number,
   ): PathStep {
     const candidates = this.peer.candidates.filter((endpoint) => !own.has(endpoint))
-    const tunnel = this.#line?.isUsable(now) === true ? this.#line.endpoint : null
+    const tunnel = this.#tcpTunnel?.isUsable(now) === true ? this.#tcpTunnel.endpoint : null
     const choice = chooseEndpoint(this.#search, candidates, tunnel, seen, now, wallMs, repeats)
     const step = { ...choice, candidates, seen }
     return this.isPunching ? { ...step, path: this.kind ?? 'none', endpoint: null } : step
@@ -157,7 +158,7 @@ export class PeerPath {
     const before = this.#health
     const hasMoved = this.#candidates.join() !== candidates.join()
     const health = nextPathHealth(before, kind, seen, hasMoved, now)
-    if (before?.path !== kind) this.#way = { address: this.peer.address }
+    if (before?.path !== kind) this.#rttKey = { address: this.peer.address }
     this.#candidates = candidates
     this.#health = health
     if (kind !== 'relayed') this.#whyRelayed = null
@@ -165,15 +166,15 @@ export class PeerPath {
     this.recordRoute(route)
     this.#mtu.saw(route, seen?.sentBytes ?? 0)
     if (fellSilent(before, health)) this.#shared.network?.suspect(this.peer.id)
-    if (this.#shared.network !== null) this.#follow(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
+    if (this.#shared.network !== null) this.#updateTunnel(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
   }
 
   recordRoute(route: DatagramRoute): void {
     const last = this.#changes.at(-1)
-    // WireGuard tries one after the other while a peer is off.
-    const isSamePlace = route.by === 'none' || last?.endpoint === route.endpoint
-    const isSameWay = last?.by === route.by && last.via === route.via && last.why === route.why
-    if (isSamePlace && isSameWay && last.obstacle === route.obstacle) return
+    // Ignore endpoint changes while the peer is unreachable, because WireGuard keeps cycling through candidates.
+    const isSameEndpoint = route.by === 'none' || last?.endpoint === route.endpoint
+    const isSameRoute = last?.by === route.by && last.via === route.via && last.why === route.why
+    if (isSameEndpoint && isSameRoute && last.obstacle === route.obstacle) return
     this.#changes.push({ at: new Date().toISOString(), ...route })
     if (this.#changes.length > CHANGES_MAX) this.#changes.shift()
   }
@@ -183,15 +184,15 @@ export class PeerPath {
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
-    // The connection may be relayed.
+    // The libp2p connection may be relayed while WireGuard is direct. The round trip is then measured separately.
     if (kind === 'direct')
       return {
         id,
         path: kind,
-        rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#way, performance.now()),
+        rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
-    const udp = this.#line?.isByUdp ?? false
-    // Else WireGuard's port is closed here.
+    const udp = this.#tcpTunnel?.isByUdp ?? false
+    // If even the mesh path to the relay is not direct, the WireGuard port is blocked on this machine's side.
     const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
     const isOpen = udp && (between === null || between === 'direct')
     const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed
@@ -199,10 +200,10 @@ export class PeerPath {
   }
 
   /**
-   * A new session means that the peer rebooted, and lost WireGuard's keys. While its clock is behind, as on
-   * boards without a battery, its handshakes are refused here, and the old keys would stay for up to 3½
-   * minutes. But 15 s after unanswered data WireGuard begins a handshake itself, so some is sent; keepalives
-   * do not count.
+   * Triggers a handshake when a new session shows that the peer rebooted and lost its WireGuard session keys. If the
+   * peer's clock is behind (no RTC battery), its own handshakes are rejected, and the old keys would stay for up to 3½
+   * minutes. WireGuard initiates a handshake 15 s after unanswered data, but not after keepalives, so this method sends
+   * a data packet.
    */
   noteSession(session: string | null, isUp: boolean): void {
     const before = this.#session ?? session
@@ -211,10 +212,10 @@ export class PeerPath {
   }
 
   accept(stream: Parameters<PeerTunnel['accept']>[0], network: TunnelNetwork): void {
-    void this.#tunnelBy(network).accept(stream)
+    void this.#ensureTunnel(network).accept(stream)
   }
 
-  /** WireGuard and the routes forgot all with the interface. */
+  /** Resets the path's state after the interface was lost, along with its WireGuard peers and routes. */
   forget(): void {
     this.#search = null
     this.#health = null
@@ -228,28 +229,28 @@ export class PeerPath {
     this.#tunnel = null
   }
 
-  get #line(): TcpTunnel | null {
+  get #tcpTunnel(): TcpTunnel | null {
     return this.#tunnel?.line ?? null
   }
 
-  #follow(health: PathHealth, isCut: boolean, now: number): void {
+  #updateTunnel(health: PathHealth, usesTunnel: boolean, now: number): void {
     const { tunnelNetwork } = this.#shared
-    const line = this.#line
+    const tcp = this.#tcpTunnel
     const isMissing = health.path === 'none' && now - health.since >= TUNNEL_AFTER_MS
-    const isDoubted = isSilent(health)
-    if (line?.isOpen !== true && (isCut || isMissing || isDoubted)) {
-      if (tunnelNetwork !== null) this.#tunnelBy(tunnelNetwork).want(now)
-    } else if (line?.isOpen === true && isPunchingDue(health, now)) {
+    const isUnanswered = isSilent(health)
+    if (tcp?.isOpen !== true && (usesTunnel || isMissing || isUnanswered)) {
+      if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).want(now)
+    } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
-      if (this.#tunnel?.isLeading === true) this.#punchingBy(line).begin()
-      // A machine does not see that it has moved.
-      else if (isDoubted || health.failures === 0) line.send({ kind: 'please' })
-    } else if (health.path === 'direct' && line?.isIdle(now) === true) this.endTunnel()
+      if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcp).begin()
+      // Ask the peer to start hole punching, because it cannot detect that its own public address has changed.
+      else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
+    } else if (health.path === 'direct' && tcp?.isIdle(now) === true) this.endTunnel()
   }
 
   #routeOf(kind: PathKind, endpoint: string | null, why: string): DatagramRoute {
     if (kind !== 'relayed') return { by: kind, endpoint, via: null, why, obstacle: null }
-    const by = this.#line?.isByUdp === true ? 'relay' : 'tcp'
+    const by = this.#tcpTunnel?.isByUdp === true ? 'relay' : 'tcp'
     const via = this.#shared.network?.routeTo(this.peer.id)?.via ?? null
     return { by, endpoint, via, why, obstacle: this.#whyRelayed }
   }
@@ -260,7 +261,7 @@ export class PeerPath {
     this.#ports.log('info', event, { id: this.peer.id, endpoint: seen?.endpoint ?? null })
   }
 
-  #tunnelBy(network: TunnelNetwork): PeerTunnel {
+  #ensureTunnel(network: TunnelNetwork): PeerTunnel {
     if (this.#tunnel !== null && !this.#tunnel.isOver) return this.#tunnel
     const { id } = this.peer
     const { wireguardPort, count, log, onNews } = this.#ports
@@ -268,23 +269,23 @@ export class PeerPath {
       network,
       wireguardPort,
       count,
-      onWord: (word) => {
-        const line = this.#line
-        if (line === null) return
-        if (word.kind !== 'please') this.#punchingBy(line).take(word)
-        else if (tunnel.isLeading) this.#punchingBy(line).begin()
+      onWord: (message) => {
+        const tcp = this.#tcpTunnel
+        if (tcp === null) return
+        if (message.kind !== 'please') this.#ensurePunching(tcp).take(message)
+        else if (tunnel.isLeading) this.#ensurePunching(tcp).begin()
       },
       onChange: () => {
-        // The object stays and remembers when punching began: a tunnel that comes and goes must not cause one
-        // attempt after the other.
-        if (this.#line?.isOpen !== true) this.#punching?.stop()
+        // Keep the HolePunching object, which holds the rate limit, so a flapping tunnel cannot cause constant
+        // attempts.
+        if (this.#tcpTunnel?.isOpen !== true) this.#punching?.stop()
         onNews()
       },
       onUdp: (isOpen) => {
         const event = isOpen ? 'mesh.lane.open' : 'mesh.lane.lost'
         count(event)
         log('info', event, { id })
-        // The relay may be gone, and the connection with it.
+        // The relay may be down, so check whether the relayed libp2p connection is still alive.
         if (!isOpen) this.#shared.network?.suspect(id)
         onNews()
       },
@@ -294,9 +295,9 @@ export class PeerPath {
     return tunnel
   }
 
-  #punchingBy(line: TcpTunnel): HolePunching {
+  #ensurePunching(tcp: TcpTunnel): HolePunching {
     this.#punching ??= new HolePunching(
-      line,
+      tcp,
       this.#wireguard(),
       () => this.#candidates.slice(0, PUNCHED_ENDPOINTS_MAX),
       (found) => this.#punched(found),
@@ -333,8 +334,8 @@ export class PeerPath {
 }
 
 /**
- * If both reach the relay by UDP, it is their routers. If a rendezvous gets no UDP, its own port may be
- * closed, which says nothing about the machines.
+ * Diagnoses failed hole punching. If both machines reach the relay by UDP, their routers are the cause. If a rendezvous
+ * server receives no UDP, the server's own port may be closed, so the machines are not blamed.
  */
 const blockedBy = (via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] =>
   isOpen ? 'routers' : via === RENDEZVOUS ? 'rendezvous' : 'blocked'

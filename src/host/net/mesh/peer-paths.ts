@@ -1,4 +1,4 @@
-/** The paths to all peers, and what they share. */
+/** Holds the mesh paths to all peers and the state that those paths share. */
 import type { Stream } from '@libp2p/interface'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { MeshFacts, MeshOrder, PathKind } from '../../../core/plan/orders.ts'
@@ -16,8 +16,8 @@ import {
 import type { UsablePeer } from './usable-peers.ts'
 
 /**
- * For tunnels. After a power cut most paths come back by themselves, and connecting with each member of a
- * large cluster costs more.
+ * The rate limit for dialling peers in order to open tunnels. After a power cut most paths recover without a tunnel,
+ * and connecting to every member of a large cluster is expensive.
  */
 const DIALS_PER_SECOND = 1
 const DIALS_AT_ONCE = 32
@@ -26,7 +26,7 @@ export class PeerPaths implements SharedPathState {
   readonly #ports: PeerPathOptions
   #all: ReadonlyMap<NodeId, PeerPath> = new Map()
   readonly #dials = new RateLimit(DIALS_PER_SECOND, DIALS_AT_ONCE, performance.now())
-  /** WireGuard has its port; else another program may get the tunnels' data. */
+  /** True once WireGuard has bound its port. Before that, another program could receive the tunnels' data. */
   #mayTunnel = false
   network: TunnelNetwork | null = null
   natOf: NatTypeOf = () => null
@@ -35,7 +35,7 @@ export class PeerPaths implements SharedPathState {
   constructor(ports: PeerPathOptions) {
     this.#ports = ports
     this.roundTrips = new RoundTrips(async ({ address }) => {
-      // The peer's kernel answers at once, as no program listens.
+      // Nothing listens on this TCP port, so the peer's kernel replies at once with a reset.
       if (!(await answersTcp(address, ports.wireguardPort))) throw new Error('nobody answers')
     })
   }
@@ -72,7 +72,7 @@ export class PeerPaths implements SharedPathState {
     return new Map([...this.#all].map(([id, path]) => [id, path.changes]))
   }
 
-  /** The connection's: there is no other path. */
+  /** Reports a peer's path when the mesh is disabled, using the round-trip time of the libp2p connection. */
   factsWithoutMesh(id: NodeId): MeshFacts['peers'][number] {
     const { via, rttMs } = this.network?.routeTo(id) ?? { via: null, rttMs: null }
     return { id, path: 'direct', rttMs: via === null ? rttMs : null }
@@ -91,7 +91,7 @@ export class PeerPaths implements SharedPathState {
     await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
   }
 
-  /** A peer with another key is another machine. */
+  /** Replaces the set of peers. A peer whose key or address has changed is treated as a new machine. */
   admit(peers: readonly UsablePeer[], order: MeshOrder): void {
     const sessions = new Map(order.peers.map(({ id, session }) => [id, session]))
     const before = this.#all
@@ -112,7 +112,7 @@ export class PeerPaths implements SharedPathState {
     if (!mayTunnel) for (const path of this.all) path.endTunnel()
   }
 
-  /** Dials for tunnels, the longest waiting first. */
+  /** Queues a peer that needs a connection for its tunnel, and dials queued peers in order within the rate limit. */
   onUnconnected(path: PeerPath): void {
     const now = performance.now()
     path.unconnectedSince ??= now

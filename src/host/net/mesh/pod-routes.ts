@@ -1,14 +1,14 @@
 /**
- * Pod ranges behind each peer, for WireGuard's allowed IPs: a CNI without encapsulation, such as flannel's
- * `host-gw`, routes pods via their machine's mesh address.
+ * Finds each peer's pod ranges, which must be among its WireGuard allowed IPs. A CNI without encapsulation, such as
+ * flannel's `host-gw`, routes pod traffic via the mesh address of the pod's machine.
  */
 import { readFileSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 
-/** By the peer's mesh address, sorted. */
+/** Maps a peer's mesh address to its sorted pod ranges. */
 export type PodRoutes = ReadonlyMap<string, readonly string[]>
 
-/** Table main: one short file, and no process. */
+/** Reads the main routing table from /proc, which is cheaper than running `ip`. */
 export const readKernelRoutes = (): string => readFileSync('/proc/self/net/route', 'utf8')
 
 interface KernelRoute {
@@ -18,17 +18,17 @@ interface KernelRoute {
   readonly mask: string
 }
 
-/** @param table as in /proc/net/route (proc(5)) */
+/** Parses a routing table in the format of /proc/net/route (see proc(5)). */
 export const parseKernelRoutes = (table: string): KernelRoute[] =>
   table.split('\n').map((line) => {
     const [device = '', destination = '', gateway = '', , , , , mask = ''] = line.trim().split(/\s+/)
     return { device, destination, gateway, mask }
   })
 
-/** No gateway, or a default route. */
+/** Whether a hex field of /proc/net/route is zero, which means no gateway or a default route. */
 export const isZero = (hex: string): boolean => /^0*$/.test(hex)
 
-/** @param cidr the mesh's range, whose addresses belong to one peer each, whatever a route says */
+/** Finds the ranges routed via each peer. Ranges that overlap the mesh range `cidr` are ignored. */
 export function podRoutesIn(table: string, name: string, cidr: string): PodRoutes {
   const mesh = ipaddr.IPv4.parseCIDR(cidr)
   const behind = new Map<string, string[]>()

@@ -1,6 +1,6 @@
 /**
- * Makes sure that only the mesh has its range. Others there are the user's, except this machine's interface
- * by an earlier name (`vpn.interface`).
+ * Checks that no other interface uses the mesh range. muster's own interface under a former name (`vpn.interface`) is
+ * removed. Any other conflict is reported as an error.
  */
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
@@ -22,7 +22,7 @@ export async function freeMeshRange(order: MeshOrder, name: string, ownKey: stri
   if (route === null) return seen
   if (route.dev === undefined || !(await isOwn(route.dev, ownKey))) throw rangeOverlap(cidr, route)
   await removeInterface(route.dev)
-  // Its names would stay for ever.
+  // Remove the old interface's /etc/hosts entries, which nothing else would clean up.
   await writeHostNames(HOSTS_FILE, route.dev, []).catch(() => undefined)
   return await freeMeshRange(order, name, ownKey)
 }

@@ -1,6 +1,6 @@
 /**
- * Notices that this machine has moved. WireGuard follows a peer by its next packet, and who only answers
- * sends none for long.
+ * Detects changes of this machine's addresses, so that peers can be sent a keepalive. WireGuard learns a new address
+ * only from the next packet, and a machine that only answers requests may send none for a long time.
  */
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
@@ -11,15 +11,15 @@ export class Roaming {
   #addresses: string | null = null
   #connected: readonly string[] = []
   #isNew = false
-  #toldAt = Number.NEGATIVE_INFINITY
+  #notifiedAt = Number.NEGATIVE_INFINITY
 
   constructor(onMoved: () => void) {
     this.#onMoved = onMoved
   }
 
   /**
-   * Whether to send peers a packet. To be called every second.
-   * @param connected if a connection broke, a router may have lost its NAT table
+   * Whether to send all peers a keepalive now. Call this every second.
+   * @param connected the connected peers. A lost connection may mean that a router has lost its NAT table
    */
   isDue(addresses: string, connected: readonly string[], now: number): boolean {
     const hasMoved = this.#addresses !== null && this.#addresses !== addresses
@@ -28,14 +28,14 @@ export class Roaming {
     if (hasMoved || this.#connected.some((peer) => !there.has(peer))) this.#isNew = true
     this.#addresses = addresses
     this.#connected = connected
-    if (!this.#isNew || now - this.#toldAt < ROAMING_APART_MS) return false
+    if (!this.#isNew || now - this.#notifiedAt < ROAMING_APART_MS) return false
     this.#isNew = false
-    this.#toldAt = now
+    this.#notifiedAt = now
     return true
   }
 }
 
-/** Without the cluster's own: each pod has a link-local one. */
+/** Lists the local addresses, excluding cluster-internal and link-local ones, which change with every pod. */
 export const addressesOutsideMesh = (
   name: string,
   interfaces: Interfaces,

@@ -1,4 +1,4 @@
-/** A mesh order's peers, without values that WireGuard would refuse or misread. */
+/** Validates the desired mesh peers, and drops peers and endpoints that WireGuard would reject or misinterpret. */
 import ipaddr from 'ipaddr.js'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { MeshOrder } from '../../../core/plan/orders.ts'
@@ -63,7 +63,7 @@ export const trafficOf = (peers: readonly UsablePeer[], dump: WireguardDump | nu
 export const hostOfEndpoint = (endpoint: string): string =>
   endpoint.slice(0, endpoint.lastIndexOf(':')).replace(/^\[|\]$/g, '')
 
-/** Changes only if the interface must. */
+/** Returns a comparison key that changes only when the interface needs to be reconfigured. */
 export function interfaceOrderKey({ mode, address, cidr, peers }: MeshOrder): string {
   return JSON.stringify([
     mode,

@@ -1,7 +1,6 @@
 /**
- * Reads `wg show … dump`, and builds the one `wg set` that corrects the interface.
- *
- * `wg syncconf` sets the port each time: wireguard-go then reopens its sockets under running traffic.
+ * Parses `wg show … dump`, and builds a single `wg set` command that brings the interface to the desired state. `wg
+ * syncconf` is avoided because it always sets the port, which makes wireguard-go reopen its sockets under traffic.
  */
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
@@ -11,7 +10,7 @@ import { KEEPALIVE_S } from './mesh-timing.ts'
 export interface WireguardPeer {
   readonly endpoint: string | null
   readonly allowedIps: readonly string[]
-  /** Unix time; null before any. */
+  /** The Unix time of the latest handshake, or null if there has been none. */
   readonly handshakeS: number | null
   readonly keepaliveS: number
   readonly receivedBytes: number
@@ -40,7 +39,7 @@ const count = (field: string | undefined): number => {
   return Number.isSafeInteger(value) && value >= 0 ? value : 0
 }
 
-/** The format is in wg(8). Skips private and preshared keys. */
+/** Parses `wg show … dump` (see wg(8)), omitting private and preshared keys. */
 export function parseDump(text: string): WireguardDump | null {
   const [head, ...lines] = text.split('\n').filter((line) => line !== '')
   const own = head?.split('\t')
@@ -51,7 +50,7 @@ export function parseDump(text: string): WireguardDump | null {
     const [publicKey, , endpoint, allowedIps, handshake, received, sent, keepalive] = fields
     if (fields.length !== 8 || publicKey === undefined) return null
     peers.set(publicKey, {
-      // A daemon of b34da5e0 may have left WireGuard at a tunnel's IPv6 socket.
+      // A daemon of version b34da5e0 may have left a tunnel's IPv6 loopback socket as the endpoint.
       endpoint: textOrNull(endpoint)?.replace(/^\[::1\]:/, '127.0.0.1:') ?? null,
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
       handshakeS: count(handshake) || null,
@@ -65,11 +64,11 @@ export function parseDump(text: string): WireguardDump | null {
 
 export interface WantedPeer {
   readonly publicKey: string
-  /** In the mesh; the first allowed IP. */
+  /** The peer's mesh address, which is its first allowed IP. */
   readonly address: string
   readonly behind: readonly string[]
   readonly endpoint: string | null
-  /** With a new endpoint: forgets the peer first, or WireGuard sends only one initiation in five seconds. */
+  /** Whether to re-add the peer with its new endpoint, which avoids WireGuard's 5 s pause between handshakes. */
   readonly isAnew?: boolean
 }
 
@@ -77,14 +76,14 @@ export interface WantedInterface {
   readonly publicKey: string
   readonly listenPort: number
   readonly peers: readonly WantedPeer[]
-  /** Public keys to leave alone: see {@link beaconArguments}. */
+  /** The public keys of dummy peers that must not be removed (see {@link beaconArguments}). */
   readonly beacons?: ReadonlySet<string>
 }
 
 export interface WgSetArguments {
-  /** Empty if all is well. 150 bytes per peer are far from any limit. */
+  /** The arguments for `wg set`, or none if nothing differs. At 150 bytes per peer they stay far below ARG_MAX. */
   readonly args: readonly string[]
-  /** By standard input: /dev/stdin would need udev. */
+  /** Whether `wg` needs the private key on standard input. It opens /proc/self/fd/0, as /dev/stdin needs udev. */
   readonly needsKey: boolean
 }
 
@@ -94,7 +93,7 @@ export function wgSetArguments(wanted: WantedInterface, actual: WireguardDump): 
   if (needsKey) args.push('private-key', '/proc/self/fd/0')
   if (actual.listenPort !== wanted.listenPort) args.push('listen-port', `${wanted.listenPort}`)
   const keys = new Set([...wanted.peers.map((peer) => peer.publicKey), ...(wanted.beacons ?? [])])
-  // An address can pass to another peer only once it is free.
+  // Remove old peers first, so that their addresses can be assigned to other peers.
   for (const key of actual.peers.keys()) if (!keys.has(key)) args.push('peer', key, 'remove')
   for (const peer of wanted.peers) args.push(...peerChange(peer, actual.peers.get(peer.publicKey)))
   return { args, needsKey }
@@ -107,20 +106,20 @@ function peerChange(wanted: WantedPeer, actual: WireguardPeer | undefined): stri
   const allowed = [`${wanted.address}/32`, ...wanted.behind]
   if (actual === undefined || !isSame(allowed, actual.allowedIps)) args.push('allowed-ips', allowed.join())
   if (wanted.endpoint !== null && wanted.endpoint !== actual?.endpoint) args.push('endpoint', wanted.endpoint)
-  // Last, because it makes a new peer start a handshake at once. Without an endpoint, WireGuard would count
-  // that as sent, and wait for REKEY_TIMEOUT.
+  // Set the keepalive last, because it triggers a handshake at once. Without an endpoint, WireGuard would count the
+  // handshake as sent and wait for REKEY_TIMEOUT.
   const isReachable = wanted.endpoint !== null || (actual?.endpoint ?? null) !== null
   if (isReachable && actual?.keepaliveS !== KEEPALIVE_S) args.push('persistent-keepalive', `${KEEPALIVE_S}`)
   return args.length === 0 ? [] : ['peer', wanted.publicKey, ...args]
 }
 
-/** `wg` has an order of its own. */
+/** Compares two lists regardless of order, because `wg` reorders allowed IPs. */
 const isSame = (some: readonly string[], others: readonly string[]): boolean =>
   [...some].sort().join() === [...others].sort().join()
 
 /**
- * Null keeps the endpoint. With `isNow` a packet leaves at once, because turning on keepalives sends one.
- * They must be off before, so the peer is named twice.
+ * Builds the `wg set` arguments that change a peer's endpoint (null keeps it). `isNow` also turns keepalives off and on
+ * again, which makes WireGuard send a packet immediately.
  */
 export function endpointArguments(publicKey: string, endpoint: string | null, isNow: boolean): string[] {
   const args = ['peer', publicKey, ...(endpoint === null ? [] : ['endpoint', endpoint])]
@@ -129,15 +128,15 @@ export function endpointArguments(publicKey: string, endpoint: string | null, is
 }
 
 /**
- * For a peer without allowed IPs: WireGuard only begins handshakes with it, at once and then every five
- * seconds. Null removes it.
+ * Builds the `wg set` arguments for a beacon: a dummy peer without allowed IPs, to which WireGuard sends a handshake
+ * initiation at once and then every five seconds. A null endpoint removes the beacon.
  */
 export const beaconArguments = (publicKey: string, endpoint: string | null): string[] => [
   ...['peer', publicKey],
   ...(endpoint === null ? ['remove'] : ['endpoint', endpoint, 'persistent-keepalive', `${KEEPALIVE_S}`]),
 ]
 
-/** Null if no peer on another machine can have it. Host names count as such, as `wg` would look them up. */
+/** Normalises `ip:port`. Returns null if no remote peer can have it, and for host names, which `wg` would resolve. */
 export function parseEndpoint(text: string, cidr: string | null): string | null {
   const match = /^(?:\[([0-9a-fA-F:.]{2,45})\]|([0-9.]{7,15})):([0-9]{1,5})$/.exec(text)
   const port = Number(match?.[3])

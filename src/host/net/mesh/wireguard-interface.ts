@@ -1,7 +1,7 @@
 /**
- * The WireGuard interface: the kernel's, else wireguard-go's. Traffic goes on while the daemon is down, so
- * wireguard-go has its own session. It is found by its command line, as a PID file may be missing after a
- * kill.
+ * Creates and removes the WireGuard interface, with wireguard-go as the fallback for the kernel module. wireguard-go
+ * runs detached, so that traffic continues while the daemon is down. It is found by its command line, because a PID
+ * file may be missing after a crash.
  */
 import { constants, readFileSync } from 'node:fs'
 import { open, readdir, readFile, readlink } from 'node:fs/promises'
@@ -44,7 +44,7 @@ export function readPacketCounters(name: string): PacketCounters {
   return { received: columns[RECEIVED_PACKETS] ?? 0, sent: columns[SENT_PACKETS] ?? 0 }
 }
 
-/** After the name in /proc/net/dev (proc(5)): eight columns for received, then those for sent. */
+/** Column indexes in /proc/net/dev after the interface name: eight receive columns, then the transmit columns. */
 const RECEIVED_PACKETS = 1
 const SENT_PACKETS = 9
 
@@ -53,10 +53,7 @@ export async function readDump(name: string): Promise<WireguardDump | null> {
   return outcome.ok ? parseDump(outcome.stdout) : null
 }
 
-/**
- * Reuses an interface that is there.
- * @param onExit a wireguard-go started here has exited
- */
+/** Creates the interface or reuses an existing one. Calls `onExit` when a wireguard-go started here exits. */
 export async function makeInterface(
   name: string,
   link: IpLink | null,
@@ -72,13 +69,13 @@ export async function makeInterface(
   }
   const added = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
   if (added.ok) return { kind: 'kernel', fresh: true }
-  // Any other error means a kernel without WireGuard. This one: another program was quicker.
+  // "File exists" means that another program just took the name. Other errors mean that the kernel lacks WireGuard.
   if (added.stderr.includes('File exists')) throw toolFailed('ip link add', added.stderr)
   await startUserspace(name, onExit)
   return { kind: 'userspace', fresh: true }
 }
 
-/** With its wireguard-go, whichever run of muster made them. */
+/** Removes the interface, its policy rule and its wireguard-go, even if an earlier daemon run created them. */
 export async function removeInterface(name: string): Promise<void> {
   const link = linkNamed(await surveyNetwork(), name)
   const kind = link?.linkinfo?.info_kind
@@ -92,14 +89,14 @@ export async function removeInterface(name: string): Promise<void> {
   if (pid !== null) await endUserspace(name, pid)
 }
 
-/** Without `ip`, muster cannot have made an interface either. */
+/** Removes the interface, and tolerates a missing `ip`, without which muster cannot have created one. */
 export async function removeInterfaceIfThere(name: string): Promise<void> {
   await removeInterface(name).catch((error: unknown) => {
     if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error
   })
 }
 
-/** Null also for a wireguard-go that hangs. */
+/** Like `readDump`, but returns null instead of throwing if wireguard-go hangs. */
 async function readDumpOf(name: string): Promise<WireguardDump | null> {
   try {
     return await readDump(name)
@@ -114,8 +111,8 @@ const socketOf = (name: string): string => `/var/run/wireguard/${name}.sock`
 async function startUserspace(name: string, onExit: () => void): Promise<void> {
   await probeTun()
   const socket = socketOf(name)
-  if (await answers(socket)) {
-    // The interface is gone, or in another network namespace.
+  if (await isListening(socket)) {
+    // A wireguard-go still owns the socket. Either its interface is gone, or it is in another network namespace.
     const pid = await findUserspace(name)
     if (pid === null) throw socketTaken(socket)
     await endUserspace(name, pid)
@@ -142,7 +139,7 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
           : userspaceFailed(name, `exited with ${result.signal ?? `exit code ${result.exitCode}`}`)
   })
   const deadline = performance.now() + USERSPACE_START_MS
-  while (!(await answers(socket))) {
+  while (!(await isListening(socket))) {
     if (ended !== null) throw ended
     if (performance.now() > deadline) {
       child.kill('SIGKILL')
@@ -153,7 +150,7 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
   void watched.then(onExit)
 }
 
-/** wireguard-go says less clearly why TUN cannot be used. */
+/** Checks that /dev/net/tun is usable, in order to give a clearer error than wireguard-go does. */
 async function probeTun(): Promise<void> {
   try {
     const tun = await open('/dev/net/tun', constants.O_RDWR)
@@ -163,8 +160,8 @@ async function probeTun(): Promise<void> {
   }
 }
 
-/** A dead process may have left the file. */
-function answers(path: string): Promise<boolean> {
+/** Whether a process listens on the Unix socket. The file alone may be left over from a dead process. */
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const connection = createConnection(path)
     connection.on('connect', () => {
@@ -175,7 +172,7 @@ function answers(path: string): Promise<boolean> {
   })
 }
 
-/** In this network namespace. */
+/** Returns the PID of the wireguard-go that serves the interface in this network namespace. */
 async function findUserspace(name: string): Promise<number | null> {
   const here = await readlink('/proc/self/ns/net')
   for (const entry of await readdir('/proc')) {
@@ -189,14 +186,14 @@ async function findUserspace(name: string): Promise<number | null> {
 async function isUserspace(pid: number, name: string): Promise<boolean> {
   const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
   const words = line.split('\0').filter((word) => word !== '')
-  // A loader may come before the program (scripts/carried.ts).
+  // The program name may be preceded by the bundled dynamic loader (scripts/carried.ts).
   return words.at(-1) === name && words.some((word) => basename(word) === 'wireguard-go')
 }
 
 async function endUserspace(name: string, pid: number): Promise<void> {
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const deadline = performance.now() + USERSPACE_END_MS
-    // The kernel reuses PIDs.
+    // Check the command line before each signal, because the kernel reuses PIDs.
     while (await isUserspace(pid, name)) {
       if (performance.now() > deadline) break
       signalIfThere(pid, signal)

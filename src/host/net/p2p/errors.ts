@@ -1,4 +1,4 @@
-/** Keeps the network from starting; later faults show in status. */
+/** An error that prevents the network from starting. Errors after startup appear in `muster status` instead. */
 export class NetworkError extends Error {
   override readonly name = 'NetworkError'
   readonly code: 'MUSTER_E_ADDRESS' | 'MUSTER_E_PORT_TAKEN' | 'MUSTER_E_LISTEN'

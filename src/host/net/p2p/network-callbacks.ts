@@ -1,13 +1,14 @@
+/** Defines the callbacks through which the libp2p network reports to the daemon. */
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 
 export interface NetworkCallbacks {
   onMessage(from: NodeId, bytes: Uint8Array): void
-  /** @param addresses where the peer can be dialled; none behind a relay or perhaps a router */
+  /** Reports a new connection. `addresses` is empty if the peer is relayed or may be behind a NAT. */
   onConnected(peer: NodeId, addresses: readonly string[]): void
   onDisconnected(peer: NodeId): void
-  /** Without the peer ID. */
+  /** Reports this machine's current addresses, without the peer ID suffix. */
   onAddresses(addresses: readonly Multiaddr[]): void
   readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void

@@ -1,4 +1,4 @@
-/** For parts that start before the network; they join in the order of registration. */
+/** Gives components that start before the network access to it. Their callbacks run in registration order. */
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { Network } from './network.ts'
 
@@ -6,7 +6,7 @@ type JoinNetwork = (network: Network) => Promise<void>
 
 export class NetworkHandle {
   readonly #joining: JoinNetwork[] = []
-  #barred: readonly NodeId[] = []
+  #revoked: readonly NodeId[] = []
   #network: Network | null = null
 
   get now(): Network | null {
@@ -19,17 +19,17 @@ export class NetworkHandle {
 
   async open(network: Network): Promise<void> {
     this.#network = network
-    network.setRevoked(this.#barred)
+    network.setRevoked(this.#revoked)
     for (const join of this.#joining) await join(network)
   }
 
-  // --- what the core calls ---
+  // The core calls the following methods, possibly before the network has started.
   readonly send = (to: NodeId, bytes: Uint8Array): void => this.#network?.send(to, bytes)
   readonly dial = (peer: NodeId, addresses: readonly string[]): void => this.#network?.dial(peer, addresses)
   readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)
   readonly lookup = async (key: string): Promise<Uint8Array[]> => (await this.#network?.lookup(key)) ?? []
   readonly shun = (peers: readonly NodeId[]): void => {
-    this.#barred = peers
+    this.#revoked = peers
     this.#network?.setRevoked(peers)
   }
 }

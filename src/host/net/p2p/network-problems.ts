@@ -1,3 +1,4 @@
+/** Watches this machine's addresses, and reports mDNS failures and unreachable configured peers. */
 import { hostname, networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -9,14 +10,14 @@ import type { MdnsDiscovery } from './discovery/mdns.ts'
 import { multicastProblem, socketProblem } from './discovery/mdns-problems.ts'
 import type { NetworkCallbacks } from './network-callbacks.ts'
 
-/** Costs less than a millisecond. */
-const LOOK_MS = 10_000
-/** Even if nothing changed. */
-const WHOLE_MS = 60_000
-/** It may be a machine that boots later. */
-const SILENT_TOLD_MS = 30_000
-/** A machine that restarts during the handshake seems to have another token. */
-const REFUSED_TOLD_MS = 10_000
+/** How often the network interfaces are checked for changes. A check takes less than a millisecond. */
+const CHECK_MS = 10_000
+/** How often a full check runs even if the interfaces have not changed. */
+const FULL_CHECK_MS = 60_000
+/** The grace period before an unreachable address is reported, because that machine may still be booting. */
+const UNREACHABLE_GRACE_MS = 30_000
+/** The grace period before a token mismatch is reported. A peer that restarts mid-handshake looks the same. */
+const REFUSED_GRACE_MS = 10_000
 const NAMED_MAX = 8
 
 export interface NetworkProblems {
@@ -28,13 +29,13 @@ export interface NetworkProblems {
 export interface ExpectedMachines {
   isMember(peer: string): boolean
   isWhole(): boolean
-  /** The site's router, which often cannot be reached so from inside (no hairpin NAT). */
+  /** Whether this is the site's own public IP, which is often unreachable from inside (no hairpin NAT). */
   isOutside(ip: string): boolean
 }
 
 interface NetworkProblemsOptions {
   readonly addresses: () => Multiaddr[]
-  /** An address may move from a card to a bridge. */
+  /** Lists the interface identities, to detect an address moving from a physical interface to a bridge. */
   readonly labels: () => readonly string[]
   readonly multicast: MdnsDiscovery | null
   readonly redial: Pick<Redial, 'failing'>
@@ -43,10 +44,10 @@ interface NetworkProblemsOptions {
   readonly onMoved: () => void
 }
 
-export function watchNetworkProblems(sight: NetworkProblemsOptions): NetworkProblems {
-  const { addresses, labels, multicast, redial, cluster, onAddresses, onMoved } = sight
-  let told: string | null = null
-  let ways: string | null = null
+export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkProblems {
+  const { addresses, labels, multicast, redial, cluster, onAddresses, onMoved } = options
+  let reported: string | null = null
+  let networkKey: string | null = null
   let renewedAt = performance.now()
   let found: HostProblem | null = null
   let foundAt = 0
@@ -54,32 +55,32 @@ export function watchNetworkProblems(sight: NetworkProblemsOptions): NetworkProb
 
   let seen = ''
   let seenAt = Number.NEGATIVE_INFINITY
-  const look = async (isAsked: boolean): Promise<void> => {
+  const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
     const interfaces = JSON.stringify([hostname(), networkInterfaces(), multicast?.error()?.message])
-    // Addresses cost ten times as much.
-    if (!isAsked && interfaces === seen && now - seenAt < WHOLE_MS) return
+    // Stop early if the interfaces are unchanged, because computing the addresses costs ten times as much.
+    if (!isForced && interfaces === seen && now - seenAt < FULL_CHECK_MS) return
     seen = interfaces
     seenAt = now
     const own = addresses()
     const names = labels()
     const text = [...names, ...own.map(String).sort()].join()
-    if (text !== told) onAddresses(own)
-    told = text
-    // Docker's address comes with its first container, and goes with its last.
+    if (text !== reported) onAddresses(own)
+    reported = text
+    // Ignore virtual interfaces: Docker's bridge address appears and disappears with its containers.
     const inner = addressesOn(isVirtualInterface)
     const outer = own.filter((address) => !inner.has(ipOf(address) ?? ''))
-    const before = ways
-    ways = [...names, ...outer.map(String).sort()].join()
-    const hasMoved = before !== null && ways !== before
+    const before = networkKey
+    networkKey = [...names, ...outer.map(String).sort()].join()
+    const hasMoved = before !== null && networkKey !== before
     if (hasMoved) onMoved()
     if (multicast === null) return
-    const isDeaf = multicast.error() !== null && now - renewedAt >= WHOLE_MS
-    if (hasMoved || isDeaf) {
+    const shouldReopen = multicast.error() !== null && now - renewedAt >= FULL_CHECK_MS
+    if (hasMoved || shouldReopen) {
       renewedAt = now
       await multicast.renew()
       seen = ''
-      if (isDeaf) return
+      if (shouldReopen) return
     }
     const error = multicast.error()
     const ips = own.map(ipOf).filter((ip) => ip !== null)
@@ -87,21 +88,21 @@ export function watchNetworkProblems(sight: NetworkProblemsOptions): NetworkProb
     if (problem?.code !== found?.code) foundAt = performance.now()
     found = problem
   }
-  const lookSafely = (isAsked: boolean): void => {
-    if (!stopped) look(isAsked).catch(() => undefined)
+  const checkSafely = (isForced: boolean): void => {
+    if (!stopped) check(isForced).catch(() => undefined)
   }
-  const endLooks = pollEvery(LOOK_MS, () => lookSafely(false))
+  const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
 
   return {
-    // DHCP may take seconds.
+    // Report interface problems only after a grace period, because DHCP may take several seconds.
     all: () => [
-      ...(found === null || performance.now() - foundAt < SILENT_TOLD_MS ? [] : [found]),
+      ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
       ...peerProblems(redial.failing(), cluster),
     ],
-    look: () => lookSafely(true),
+    look: () => checkSafely(true),
     stop: () => {
       stopped = true
-      endLooks()
+      stopPolling()
     },
   }
 }
@@ -112,12 +113,12 @@ export function peerProblems(
   now = Date.now(),
 ): HostProblem[] {
   const lasts = ({ since }: FailingAddress, ms: number): boolean => now - since.getTime() >= ms
-  const refused = failing.filter((each) => each.failure.kind === 'refused' && lasts(each, REFUSED_TOLD_MS))
-  const silent = failing.filter(
+  const refused = failing.filter((each) => each.failure.kind === 'refused' && lasts(each, REFUSED_GRACE_MS))
+  const unreachable = failing.filter(
     (each) =>
       each.failure.kind !== 'refused' &&
-      lasts(each, SILENT_TOLD_MS) &&
-      // Status reports silent members.
+      lasts(each, UNREACHABLE_GRACE_MS) &&
+      // Skip cluster members, because `muster status` already reports unreachable members.
       !(each.peer !== null && cluster.isMember(each.peer)) &&
       ![...each.hosts].some((host) => cluster.isOutside(host)),
   )
@@ -130,12 +131,12 @@ export function peerProblems(
       hint: 'give that machine the same token as this one, or correct the address under muster.discovery.peers',
     })
   }
-  if (silent.length > 0) {
+  if (unreachable.length > 0) {
     const isWhole = cluster.isWhole()
     problems.push({
       code: 'network.peer-unreachable',
       severity: isWhole ? 'info' : 'warning',
-      message: `cannot reach ${listed(silent)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
+      message: `cannot reach ${listed(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
       hint: isWhole
         ? 'if it is this site’s own public address, it may work only from outside; if it is another machine, check that muster runs there'
         : 'check that muster runs there, that the port is open, and the address under muster.discovery.peers',

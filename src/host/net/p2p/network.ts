@@ -1,4 +1,4 @@
-/** A libp2p node in the token's private swarm. Decides nothing about the cluster. */
+/** Runs the libp2p node in the private network that the token defines. It contains no cluster logic. */
 import type { Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
@@ -35,71 +35,68 @@ export type { RecordRules } from './discovery/dht.ts'
 export type { NetworkCallbacks } from './network-callbacks.ts'
 
 export interface NetworkOptions extends NetworkCallbacks {
-  /** Ed25519, libp2p's protobuf. Secret. */
+  /** The node's secret Ed25519 key, in libp2p's protobuf encoding. */
   readonly privateKey: Uint8Array
-  /** 32 bytes. Secret. */
+  /** The secret 32-byte pre-shared key of the private network. */
   readonly psk: Uint8Array
   readonly former?: readonly { readonly psk: Uint8Array; readonly mdnsTag: string }[]
-  /** The newest token is missing here. */
+  /** Whether the token was rotated and this machine has not yet received the new one. */
   readonly isOutdated?: boolean
   readonly mdnsTag: string
-  /** `ip`, `ip:port` or multiaddr. */
+  /** The addresses to listen on, each as `ip`, `ip:port` or a multiaddr. */
   readonly listen: readonly string[]
   readonly peers: readonly string[]
   readonly remembered: readonly KnownPeer[]
   readonly mdns: boolean
   readonly dht: boolean
   readonly meshPort?: number
-  /** Never announced or dialled. */
+  /** Identifies cluster-internal addresses, which are never announced or dialled. */
   readonly isInside: IsClusterInternal
   readonly rules: RecordRules
-  /** Members may connect with a former key. */
+  /** Whether the peer is a cluster member. Only members may connect with an old token's key. */
   isMember(peer: NodeId): boolean
   members?(): number
   leader?(): string | null
   isWhole?(): boolean
-  /** Others see this machine at that IP. */
+  /** Whether the IP is this machine's public address, as other machines see it. */
   isOutside?(ip: string): boolean
-  /** Tells of a new peer before `onConnected`. */
+  /** Reports the high-latency peers. A new peer is listed with unknown latency before `onConnected` is called. */
   onDistances?(far: readonly FarPeer[]): void
   pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
-  /** Another machine has proved to have this one's key. */
+  /** Called when a clone is detected: another machine that has this machine's private key. */
   onTwin?(ip: string): void
 }
 
 export interface Network {
   readonly id: NodeId
-  /** For others to dial, without the peer ID. */
+  /** Returns the addresses at which peers can dial this machine, without the peer ID suffix. */
   addresses(): Multiaddr[]
   connected(): NodeId[]
-  /** Best effort, in order per peer. Never throws. Dials if not connected. */
+  /** Sends a message, dialling if needed. Delivery is best effort and ordered per peer. Never throws. */
   send(to: NodeId, bytes: Uint8Array): void
   dial(peer: NodeId, addresses: readonly string[]): void
-  /** From other networks: they know a working address. */
+  /** Returns the peers that dialled in from other subnets, and therefore know a working address for us. */
   inboundPeers(): NodeId[]
   routeTo(peer: NodeId): ConnectionRoute | null
-  /** Asks this connection's relay to relay UDP, too. Null if not relayed. */
+  /** Requests a UDP relay ticket from the relay of the peer's connection. Null if it is not relayed. */
   relayTicket(peer: NodeId): Promise<RelayTicket | null>
   useRendezvous(outsider: RendezvousRelay): void
-  /**
-   * Turns a stream joined by a rendezvous into a connection.
-   * @param peer who it must be; null for any
-   */
+  /** Upgrades a stream relayed by a rendezvous server to a connection. `peer` is the expected ID, or null for any. */
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
-  /** Checks whether the connection is dead; null checks several. */
+  /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */
   suspect(peer: NodeId | null): void
-  /** Dials a machine that strangers name as one of ours. @returns whether it is */
+  /** Dials addresses from an untrusted source. Returns whether a machine of this network answered. */
   dialStranger(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
   setRevoked(peers: readonly NodeId[]): void
-  /** From the rotated token. Ends non-members' connections with a former key. */
+  /** Switches to the keys of a rotated token, and disconnects non-members that use an old key. */
   renew(psk: Uint8Array, mdnsTag: string): Promise<void>
   markTokenOutdated(): void
-  /** Retries until a peer has stored it, or a newer value replaces it. */
+  /** Publishes a DHT record. Retries until a peer has stored it or a newer value replaces it. */
   publish(key: string, value: Uint8Array): void
   lookup(key: string, signal?: AbortSignal): Promise<Uint8Array[]>
-  /** Really reached ones. */
+  /** Returns the peers that this machine has actually been connected to, with their addresses. */
   known(): KnownPeer[]
-  /** Null if the peer dialled, or it is relayed. */
+  /** Returns the address at which we dialled the peer, or null for an inbound or relayed connection. */
   dialledAt(peer: NodeId): Multiaddr | null
   readonly streams: Streams
   problems(): HostProblem[]
@@ -108,7 +105,7 @@ export interface Network {
 
 export interface ConnectionRoute {
   readonly via: NodeId | typeof RENDEZVOUS | null
-  /** At least 1; null until measured. */
+  /** The round-trip time in milliseconds (at least 1), or null until it has been measured. */
   readonly rttMs: number | null
 }
 
@@ -116,7 +113,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const { isInside, members = () => 0 } = options
   const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
   const listen = options.listen.map((text) => parseAddress(text))
-  const written = options.peers.map((text) => ({ text, address: parseAddress(text) }))
+  const configured = options.peers.map((text) => ({ text, address: parseAddress(text) }))
   const parts = new DisposableStack()
 
   const gate = createGatekeeper(options)
@@ -185,10 +182,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     parts.dispose()
     throw listenError(error, listen)
   }
-  const places = listen.map((place) => withChosenPort(place, ownAddresses(swarm)))
-  // So the router needs one rule. UDP on that port is WireGuard's.
-  await relay.listen(places.filter((place) => portOf(place) !== options.meshPort))
-  dialling.begin(written, options.remembered)
+  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
+  // The UDP relay uses the TCP port number so that one forwarding rule covers both, unless WireGuard has that port.
+  await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
+  dialling.begin(configured, options.remembered)
 
   const addresses = (): Multiaddr[] =>
     announcedAddresses(ownAddresses(swarm), isInside).map((address) => withoutPeerId(address))

@@ -20,21 +20,21 @@ import type { DhtStore } from './discovery/dht-store.ts'
 import { createMdnsDiscovery, type MdnsDiscovery } from './discovery/mdns.ts'
 import type { NetworkCallbacks } from './network-callbacks.ts'
 
-/** For addresses that swallow packets. Satellites connect within a second. */
+/** The connect timeout, for addresses that drop packets. Even satellite links connect within a second. */
 const TCP_DIAL: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_000 }
-/** Machines that boot at once need seconds; giving up would start again. */
+/** The handshake timeout. Machines that boot together need several seconds, and a retry would only add load. */
 const HANDSHAKE_MS = 10_000
 
 const CONNECTION_LIMITS = {
   maxConnections: STRANGERS_MAX,
-  // For a rack that boots at once; libp2p allows 5 a second and 10 pending.
+  // These limits allow a whole rack to boot at once. libp2p's defaults are 5 connections a second and 10 pending.
   inboundConnectionThreshold: 100,
   maxIncomingPendingConnections: 100,
-  /** A stranger's garbage may look like a longer message's start. */
+  /** Needed because random bytes from a host without the token can look like the start of a long message. */
   inboundUpgradeTimeout: HANDSHAKE_MS,
-  /** Then the peer's next address is tried. */
+  /** After this timeout, libp2p tries the peer's next address. */
   addressDialTimeout: HANDSHAKE_MS,
-  // redial.ts alone redials, and orders the addresses.
+  // Disable libp2p's reconnection and address sorting, because redial.ts does both.
   reconnectRetries: 0,
   addressSorter: (): 0 => 0,
 } as const
@@ -57,11 +57,11 @@ export interface SwarmOptions {
 interface Services extends Record<string, unknown> {
   readonly identify: Identify
   readonly ping: Ping
-  /** Makes connections of streams (relay.ts). */
+  /** libp2p's upgrader, which relay.ts uses to turn relayed streams into connections. */
   readonly upgrader: Upgrader
   readonly connectionManager: ConnectionCounter
   readonly ownAddresses: AddressManager
-  // libp2p omits services whose factory gave null.
+  // These services are optional because libp2p omits a service whose factory returns null.
   readonly dht?: KadDHT | null
   readonly multicast?: MdnsDiscovery | null
 }
@@ -101,14 +101,14 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
   })
 }
 
-/** Also for libp2p's own dials, for the DHT. */
+/** Rejects blocked peers and cluster-internal addresses, including in the dials that libp2p makes for the DHT. */
 function gater(options: SwarmOptions): ConnectionGater {
   const leadsInside = (address: Multiaddr): boolean => options.isInside(ipOf(address) ?? '')
   const isUnwanted = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
     options.gate.isDenied(peer.toString(), connection)
   return {
     denyDialPeer: (peer) => options.gate.isBlocked(peer.toString()),
-    // A configured address may name no peer.
+    // Check again after the handshake, because a configured address may not include a peer ID.
     denyOutboundEncryptedConnection: isUnwanted,
     denyInboundEncryptedConnection: isUnwanted,
     denyDialMultiaddr: leadsInside,

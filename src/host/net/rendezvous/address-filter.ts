@@ -1,6 +1,6 @@
 /**
- * Filters addresses exchanged through a DHT of strangers. In the public one only public addresses pass, so
- * that machines neither reveal their LAN nor dial into it. A company's own DHT has private ones.
+ * Filters the addresses exchanged through an untrusted DHT. With a public DHT only public addresses pass, so that
+ * machines neither reveal their LAN nor are tricked into dialling it. A company-internal DHT may use private ones.
  */
 import { isIPv4, isIPv6 } from 'node:net'
 import type { ConnectionGater, PeerId } from '@libp2p/interface'
@@ -9,19 +9,19 @@ import ipaddr from 'ipaddr.js'
 import { ipOf, peerIdOf, portOf, withoutPeerId } from '../p2p/addresses/addresses.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 
-/** Several networks, each with IPv4 and IPv6. */
+/** The limit on addresses per machine, which allows for several networks with both IPv4 and IPv6. */
 const PER_MACHINE_MAX = 8
 
 const isPublic = (ip: string): boolean => ipaddr.isValid(ip) && ipaddr.process(ip).range() === 'unicast'
 
 export interface ObservedIps {
-  /** By the majority. */
+  /** The IP address that most rendezvous servers observe for this machine. */
   readonly seen: string | null
-  /** By IP version: the router may admit others by IPv4 only, while the DHT is reached by IPv6. */
+  /** The observed address for each IP version. A router may forward only IPv4 while the DHT is reached by IPv6. */
   readonly routers: readonly string[]
 }
 
-/** Public IPs win, as a public DHT shows this machine's addresses to strangers. */
+/** Combines the observed IPs. Public IPs take precedence, because one public DHT server exposes our addresses. */
 export function observedIps(ips: readonly string[]): ObservedIps {
   const outer = ips.filter(isPublic)
   const views = outer.length > 0 ? outer : ips
@@ -29,7 +29,7 @@ export function observedIps(ips: readonly string[]): ObservedIps {
   return { seen: commonest(views), routers }
 }
 
-/** Against one lying rendezvous. */
+/** Returns the most frequent IP address, so that one lying rendezvous server is outvoted. */
 function commonest(ips: readonly string[]): string | null {
   const counts = new Map<string, number>()
   for (const ip of ips) counts.set(ip, (counts.get(ip) ?? 0) + 1)
@@ -46,7 +46,7 @@ export function advertisedAddresses(own: readonly Multiaddr[], { seen, routers }
     all.filter((address) => isDirect(address) && mayPass(ipOf(address), seen))
   const last = useful(outside)
   const first = useful(own).filter((address) => !last.some((other) => other.equals(address)))
-  // The router's IPs must fit beside a week of daily IPv6 addresses.
+  // Reserve room for the router's IPs, which a week of temporary IPv6 addresses would otherwise crowd out.
   return [...first.slice(0, PER_MACHINE_MAX - last.length), ...last]
 }
 
@@ -68,13 +68,13 @@ const isDirect = (address: Multiaddr): boolean => {
   return /^ip[46],tcp$/.test(names.join())
 }
 
-/** If the DHT hides where it sees this machine, it counts as public. */
+/** Allows private addresses only if the DHT sees this machine at a private IP. If unknown, it counts as public. */
 const mayPass = (ip: string | null, seen: string | null): boolean =>
   (seen !== null && !isPublic(seen)) || (ip !== null && isPublic(ip))
 
 /**
- * Until the DHT is known to be public or not, only configured rendezvous are dialled: strangers name peers
- * from their first answer on.
+ * Restricts what the DHT client dials, because untrusted peers can refer it to any address. Until it is known whether
+ * the DHT is public, only the configured rendezvous servers are dialled.
  */
 export class DhtConnectionGater implements ConnectionGater {
   readonly #rendezvous: ReadonlySet<string | null>
@@ -97,7 +97,7 @@ export class DhtConnectionGater implements ConnectionGater {
   denyDialMultiaddr = (address: Multiaddr): boolean => {
     const ip = ipOf(address)
     if (!this.#isOpen) return ip !== null && this.#isInside(ip)
-    // A host name may lead anywhere, also into the LAN.
+    // Deny host names, because they may resolve to any address, including one on the LAN.
     return ip === null || this.#isInside(ip) || !mayPass(ip, this.#seen)
   }
 }

@@ -1,6 +1,6 @@
 /**
- * One visit to a DHT of strangers: publishes this machine's addresses, and looks up others with the same
- * token. Its libp2p node lives as long, outside the private swarm.
+ * Performs one visit to an untrusted DHT: publishes this machine's addresses and looks up machines with the same token.
+ * Each visit uses a temporary libp2p node outside the private network.
  */
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { PeerId, PrivateKey } from '@libp2p/interface'
@@ -19,21 +19,21 @@ import { ROOM_PROTOCOL } from './protocol.ts'
 import { startPublicNode } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
-/** The public DHT's queries pass ten machines or more, some silent. */
+/** The timeout for a whole visit. A query in the public DHT contacts ten or more nodes, some of them unreachable. */
 const VISIT_MS = 60_000
-/** One rendezvous' addresses are tried in turn. */
+/** The dial timeout per address. A rendezvous server's addresses are tried one after another. */
 const DIAL_MS = 5_000
 const DIALS = { maxConnections: 100, reconnectRetries: 0, addressDialTimeout: DIAL_MS } as const
-/** Who sees the day's key can add any number. */
+/** Bounds the lookup results, because anyone who sees the day's DHT key can add unlimited entries. */
 const FOUND_MAX = 256
 
 export interface VisitOptions {
   readonly rendezvous: readonly string[]
   readonly protocol: string
-  /** Proves that an entry is this machine's. */
+  /** The temporary node's identity key, which authenticates this machine's DHT entry. */
   readonly key: PrivateKey
   readonly former: readonly PrivateKey[]
-  /** This machine's key in the DHT. */
+  /** The DHT key under which this machine publishes its addresses. */
   readonly place: Uint8Array
   readonly places: readonly Uint8Array[]
   readonly own: readonly Multiaddr[]
@@ -44,7 +44,7 @@ export interface VisitOptions {
 export interface VisitResult {
   readonly statuses: readonly RendezvousStatus[]
   readonly seen: string | null
-  /** How many machines store this one's addresses. */
+  /** The number of DHT nodes that stored this machine's addresses. */
   readonly keepers: number
   readonly found: readonly (readonly string[])[]
 }
@@ -59,39 +59,39 @@ interface ContactResult {
   readonly relays: boolean
 }
 
-export async function visitDht(order: VisitOptions): Promise<VisitResult> {
-  const { isInside, own } = order
-  const signal = AbortSignal.any([order.signal, AbortSignal.timeout(VISIT_MS)])
-  const gate = new DhtConnectionGater(order.rendezvous, isInside)
-  // Only for the record. Go servers forget what identify tells after 15 minutes, and with it the record's
-  // addresses: newcomers would find nobody for the rest of the hour.
+export async function visitDht(options: VisitOptions): Promise<VisitResult> {
+  const { isInside, own } = options
+  const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_MS)])
+  const gate = new DhtConnectionGater(options.rendezvous, isInside)
+  // Announce addresses only in the provider record, not through identify. Go servers expire addresses from identify
+  // after 15 minutes, along with the record's, so new machines would find no peers until the next hourly visit.
   let forRecord: readonly Multiaddr[] = []
   const node = await startPublicNode({
-    privateKey: order.key,
+    privateKey: options.key,
     addresses: { announceFilter: () => [...forRecord] },
     connectionManager: DIALS,
     connectionGater: gate,
-    dht: { protocol: order.protocol, clientMode: true, initialQuerySelfInterval: 0 },
+    dht: { protocol: options.protocol, clientMode: true, initialQuerySelfInterval: 0 },
   })
   try {
-    const statuses = await contactAll(node, order.rendezvous, order.protocol, signal)
+    const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
     if (statuses.every(({ fault }) => fault !== null)) return { statuses, seen: null, keepers: 0, found: [] }
     const views = new Map(statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]))
     const outside = observedIps([...views.values()].flatMap((ip) => ip ?? []))
     const { seen } = outside
     gate.open(seen)
-    const told = advertisedAddresses(own, outside)
-    // First, so that of two who come together at least one finds the other.
-    forRecord = told
-    const provided = told.length === 0 ? 0 : provide(node.services.dht, order.place, signal)
-    // The DHT has made its record by now.
+    const advertised = advertisedAddresses(own, outside)
+    // Publish before looking up, so that at least one of two simultaneously starting machines finds the other.
+    forRecord = advertised
+    const provided = advertised.length === 0 ? 0 : provide(node.services.dht, options.place, signal)
+    // `provide` has already built its record synchronously, so stop announcing the addresses.
     forRecord = []
     const keepers = await provided
-    const selves = [order.key, ...order.former].map(peerIdFromPrivateKey)
+    const selves = [options.key, ...options.former].map(peerIdFromPrivateKey)
     const answers = await Promise.all(
-      order.places.map((place) => providers(node.services.dht, place, selves, signal)),
+      options.places.map((dhtKey) => providers(node.services.dht, dhtKey, selves, signal)),
     )
-    const ours = new Set(told.map(String))
+    const ours = new Set(advertised.map(String))
     const useful = answers
       .flat()
       .map((theirs) => usefulAddresses(theirs, seen, isInside).filter((address) => !ours.has(address)))
@@ -135,7 +135,7 @@ async function contactAll(
   return (await Promise.all(answers)).flat()
 }
 
-/** @param addresses of one rendezvous, which takes one such request at a time */
+/** Identifies one rendezvous server. Its addresses share one dial, as it serves one identify request at a time. */
 async function contact(
   node: PublicNode,
   addresses: readonly Multiaddr[],
@@ -153,7 +153,7 @@ async function contact(
     return { fault, seen, relays: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
-    // Servers of the public DHT take eight visitors at a time from one address, fewer than a rack has.
+    // Public DHT servers accept only eight concurrent connections per IP address, which a rack can exceed.
     const busy =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
     const fault = kind === 'refused' ? busy : text
@@ -161,34 +161,34 @@ async function contact(
   }
 }
 
-/** The key is itself the hash by which the DHT sorts. */
-const cidOf = (place: Uint8Array): CID => CID.createV1(raw.code, Digest.create(sha256.code, place))
+/** Wraps a DHT key in a CID. The key is already a hash, so it is used directly as the digest. */
+const cidOf = (dhtKey: Uint8Array): CID => CID.createV1(raw.code, Digest.create(sha256.code, dhtKey))
 
-async function provide(dht: KadDHT, place: Uint8Array, signal: AbortSignal): Promise<number> {
+async function provide(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Promise<number> {
   let keepers = 0
   try {
-    for await (const event of dht.provide(cidOf(place), { signal }))
+    for await (const event of dht.provide(cidOf(dhtKey), { signal }))
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') keepers += 1
   } catch {
-    // Timed out: those that stored it have it.
+    // After a timeout, the nodes that already stored the record still count.
   }
   return keepers
 }
 
 async function providers(
   dht: KadDHT,
-  place: Uint8Array,
+  dhtKey: Uint8Array,
   selves: readonly PeerId[],
   signal: AbortSignal,
 ): Promise<(readonly Multiaddr[])[]> {
   const found: (readonly Multiaddr[])[] = []
   try {
-    for await (const event of dht.findProviders(cidOf(place), { signal }))
+    for await (const event of dht.findProviders(cidOf(dhtKey), { signal }))
       if (event.name === 'PROVIDER')
         for (const { id, multiaddrs } of event.providers)
           if (!selves.some((self) => id.equals(self))) found.push(multiaddrs)
   } catch {
-    // Timed out: what was found is the answer.
+    // After a timeout, return the providers that were found so far.
   }
   return found
 }

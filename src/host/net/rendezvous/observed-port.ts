@@ -1,7 +1,7 @@
 /**
- * Learns this machine's public WireGuard port from a rendezvous that relays to a member, as members may not
- * see it. Many routers change the port, to the same for all receivers. Asking also keeps the NAT's mapping,
- * which may go after 30 s.
+ * Learns this machine's public WireGuard port from a rendezvous server, for when no member can observe it. Many NATs
+ * change the port but use the same one for all destinations. The requests also refresh the NAT mapping, which may
+ * expire after 30 s.
  */
 import { randomBytes } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
@@ -21,9 +21,9 @@ import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
 import type { RoomClient } from './room-client.ts'
 
 const PORT = { ...relayRequest(PORT_PROTOCOL), answerMs: PORT_MS }
-const LOOK_MS = 1_000
+const POLL_MS = 1_000
 const PAUSE_MIN_MS = KEEPALIVE_S * 1_000
-/** UDP to the rendezvous may be blocked. */
+/** The maximum backoff after failed requests. It is long because UDP to the server may be blocked for good. */
 const PAUSE_MAX_MS = 10 * 60_000
 
 interface ObservedPortOptions {
@@ -33,7 +33,7 @@ interface ObservedPortOptions {
   readonly outside: Pick<ObservedAddressWatch, 'sighted'>
 }
 
-/** While that may make a path direct. */
+/** Keeps querying the public port while some peer is relayed by a rendezvous server and has no direct path. */
 export async function watchObservedPort(
   { mesh, network, rooms, outside }: ObservedPortOptions,
   ending: AbortSignal,
@@ -45,28 +45,30 @@ export async function watchObservedPort(
   let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
   while (!ending.aborted) {
     const now = performance.now()
-    // New addresses or broken connections may mean another router.
-    const place = isWanted() ? [...network.addresses().map(String), ...rooms.connections].sort().join() : ''
-    if (place !== before) failures = 0
+    // Ask again when addresses or connections change, because the machine may be behind a different router.
+    const networkKey = isWanted()
+      ? [...network.addresses().map(String), ...rooms.connections].sort().join()
+      : ''
+    if (networkKey !== before) failures = 0
     const pauseMs = Math.min(PAUSE_MIN_MS * 2 ** failures, PAUSE_MAX_MS)
-    if (place !== '' && (place !== before || now - askedAt >= pauseMs)) {
+    if (networkKey !== '' && (networkKey !== before || now - askedAt >= pauseMs)) {
       askedAt = now
       const seen = await rooms.ports(mesh)
       failures = seen.size > 0 ? 0 : failures + 1
       if (seen.size > 0) outside.sighted(seen)
     }
-    before = place
-    await sleep(LOOK_MS, null, { signal: ending }).catch(() => undefined)
+    before = networkKey
+    await sleep(POLL_MS, null, { signal: ending }).catch(() => undefined)
   }
 }
 
-/** @returns `ip:port`, as that rendezvous sees it */
+/** Returns the `ip:port` at which a rendezvous server sees this machine's WireGuard packets. */
 export async function requestObservedPort(
   through: Connection,
-  written: readonly Multiaddr[],
+  configured: readonly Multiaddr[],
   mesh: Pick<Mesh, 'beacon'>,
 ): Promise<string> {
-  const endpoint = await endpointOver4([through.remoteAddr, ...written])
+  const endpoint = await ipv4Endpoint([through.remoteAddr, ...configured])
   const key = keyText(randomBytes(32))
   const signal = AbortSignal.timeout(PORT_MS)
   const { answer, conversation } = await startRequest(viaConnection(through), PORT, key, signal)
@@ -76,13 +78,13 @@ export async function requestObservedPort(
     return await conversation.receive(textSchema, signal)
   } finally {
     await mesh.beacon(key, null)
-    // An open stream counts against the next request.
+    // Close the stream, because the server allows only one per connection and would reject the next request.
     conversation.stream.abort(new Error('answered'))
   }
 }
 
-/** Routers change the ports of IPv4 only. */
-async function endpointOver4(addresses: readonly Multiaddr[]): Promise<string> {
+/** Returns the server's IPv4 endpoint. IPv6 is of no use here, because routers translate ports only for IPv4. */
+async function ipv4Endpoint(addresses: readonly Multiaddr[]): Promise<string> {
   for (const address of addresses) {
     const [host, port] = address.getComponents()
     if (host?.value === undefined || port?.name !== 'tcp') continue

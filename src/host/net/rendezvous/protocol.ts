@@ -1,29 +1,29 @@
 /**
- * The protocol with a rendezvous that relays. Machines with one token share a room: on the wire a `table`,
- * with a `seat` for each. A session is a lasting stream: its first frame names both, each later one asks who
- * else is there.
+ * Defines the protocol of a relaying rendezvous server. Machines with the same token share a room. On the wire, `table`
+ * is the room ID and `seat` is a machine's ID in the room. A session is a long-lived stream whose first frame carries
+ * both IDs. Each later frame requests the list of other machines.
  *
- * To learn where its WireGuard is seen, a machine names a public key on another stream, gets `yes`, has
- * WireGuard begin a handshake with that key at the same port by UDP, and gets `ip:port`.
+ * To learn its public WireGuard endpoint, a machine sends a public key on another stream and receives `yes`. Its
+ * WireGuard then sends a handshake for that key to the server's port by UDP, and the server replies with `ip:port`.
  */
 import * as z from 'zod'
 
 export const ROOM_PROTOCOL = '/muster/seat/1'
-/** From core/base/token.ts. */
+/** A room or machine ID, derived from the network token in core/base/token.ts. */
 const name = z.string().regex(/^[0-9a-f]{32}$/)
 
 export const roomPlaceSchema = z.object({ table: name, seat: name })
 export type RoomPlace = z.infer<typeof roomPlaceSchema>
 
-/** More than a machine tries. */
+/** The maximum number of machines in a room listing, which is more than a client tries to connect to. */
 export const OTHERS_MAX = 32
 export const OTHERS_BYTES_MAX = 2 * 1024
-/** Null if the room or the server is full. */
+/** The list of the other machines in a room. `others` is null if the room or the server is full. */
 export const othersSchema = z.object({ others: z.array(name).max(OTHERS_MAX).nullable() })
 
-/** NATs drop a silent TCP connection later. */
+/** The session's keepalive interval, which is shorter than NAT timeouts for idle TCP connections. */
 export const ROOM_KEEPALIVE_MS = 25_000
 
 export const PORT_PROTOCOL = '/muster/port/1'
-/** WireGuard repeats a lost message after 5 s. */
+/** The timeout for a public port request. It allows for two WireGuard handshake retries, 5 s apart. */
 export const PORT_MS = 12_000

@@ -1,4 +1,4 @@
-/** A libp2p node for strangers, outside the private swarm, and without the node's own key. */
+/** Creates a libp2p node for talking to untrusted peers. It uses neither the network token nor the machine's key. */
 import { noise } from '@chainsafe/libp2p-noise'
 import { type Identify, identify } from '@libp2p/identify'
 import type { Libp2p, PrivateKey } from '@libp2p/interface'
@@ -11,7 +11,7 @@ import { frugalYamux } from '../p2p/connections/yamux.ts'
 
 interface Services extends Record<string, unknown> {
   readonly identify: Identify
-  /** For peers that are new to the DHT's table. */
+  /** The DHT pings peers before it adds them to its routing table. */
   readonly ping: Ping
   readonly dht: KadDHT
   readonly ownAddresses: AddressManager
@@ -27,7 +27,7 @@ export interface PublicNodeOptions
 }
 
 export const publicParts = () => ({
-  // The default names the runtime and its versions.
+  // Override the default user agent, which reveals the runtime and its version.
   nodeInfo: { userAgent: 'js-libp2p' },
   transports: [tcp()],
   connectionEncrypters: [noise()],
@@ -40,11 +40,11 @@ export async function startPublicNode({ dht, ...options }: PublicNodeOptions): P
     ...options,
     ...publicParts(),
     services: {
-      // The first machines answer one such request at a time, and a client sends its own.
+      // Clients call identify explicitly, and a rendezvous server serves only one identify request at a time.
       identify: identify({ runOnConnectionOpen: !dht.clientMode }),
       ping: ping(),
       ownAddresses: ({ addressManager }) => addressManager,
-      // The default omits private addresses, by which a company's machines meet.
+      // The default mapper drops private addresses, which a company-internal DHT needs.
       dht: kadDHT({ ...dht, peerInfoMapper: passthroughMapper }),
     },
   })

@@ -1,4 +1,4 @@
-/** Groups configured addresses by rendezvous: `muster rendezvous` prints several. */
+/** Groups the configured rendezvous addresses by peer ID, because one server may have several addresses. */
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { peerIdOf } from '../p2p/addresses/addresses.ts'
 

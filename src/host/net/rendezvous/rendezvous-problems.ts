@@ -1,10 +1,10 @@
-/** Tells a person what the last visit to the DHT means. */
+/** Turns the result of the last rendezvous lookup into problems for `muster status`. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { RendezvousStatus, VisitResult } from './dht-visit.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
 export interface VisitOutcome extends VisitResult {
-  /** Machines of this network among those found. */
+  /** How many of the discovered machines were reached and belong to this network. */
   readonly met: number
 }
 
@@ -33,14 +33,14 @@ export function rendezvousProblems(
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
-  // An entry may be from yesterday, and of a connected machine.
+  // Unreached entries are not reported here, because they may be yesterday's entries of connected machines.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the others with the same token and the same rendezvous servers; no clock may be off by more than a day'
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
 }
 
-/** Nobody misses it until the others fail. */
+/** Reports a partial outage of the rendezvous servers, which would otherwise go unnoticed until all have failed. */
 const someUnreached = (reached: string, unreached: readonly RendezvousStatus[]): HostProblem => ({
   code: 'rendezvous.shut',
   severity: 'info',

@@ -1,8 +1,6 @@
 /**
- * Finds machines that share only the token and a DHT of strangers, which gives just addresses: the private
- * swarm's handshake decides.
- *
- * Where a rendezvous relays, each machine keeps a session there (room-client.ts).
+ * Discovers machines with the same token through an untrusted DHT. The DHT only supplies addresses, and the private
+ * network's handshake authenticates them. Machines also keep a session with servers that relay (room-client.ts).
  */
 import { hkdfSync } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,21 +23,21 @@ import { VisitSchedule } from './visit-schedule.ts'
 
 const DAY_MS = 24 * 60 * 60_000
 const today = (): number => Math.floor(Date.now() / DAY_MS)
-/** The uplink may have had a short break. */
+/** The grace period before a rendezvous failure is reported, to ignore brief uplink outages. */
 const FAILURE_REPORTED_MS = 15_000
-const LOOK_MS = 2_500
-/** One would be enough: it knows the others. */
-const MEETINGS_MAX = 24
-const MEETINGS_AT_ONCE = 4
+const POLL_MS = 2_500
+/** The maximum number of discovered machines to dial. One success is enough, as that machine knows the others. */
+const DIALS_MAX = 24
+const DIALS_AT_ONCE = 4
 const HEAD_START_MS = 1_000
 
 export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count'> {
-  /** Multiaddrs with peer IDs. */
+  /** The rendezvous servers, as multiaddrs with peer IDs. */
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
-  /** Others see only what each day derives from it. */
+  /** The node's private key. The DHT sees only a daily identity that is derived from it. */
   readonly privateKey: Uint8Array
-  /** The newest, then former ones, which members may still have. */
+  /** Returns the newest token, followed by old tokens that members may still use. */
   readonly tokens: () => readonly [Token, ...Token[]]
   readonly isInside: IsClusterInternal
   readonly network: Pick<
@@ -56,7 +54,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   >
   readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
   readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
-  /** With a leader, a machine has its cluster. */
+  /** Returns the cluster status. A machine that knows a leader has found its cluster and can stop searching. */
   readonly status: () => {
     readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
     readonly nodes: readonly Pick<StatusDocument['nodes'][number], 'id' | 'alive'>[]
@@ -76,7 +74,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
   network.useRendezvous(rooms)
   const schedule = new VisitSchedule()
 
-  const once = async (): Promise<VisitResult> => {
+  const visit = async (): Promise<VisitResult> => {
     const day = today()
     publishedDay = day
     const [token] = options.tokens()
@@ -93,11 +91,11 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       signal: ending.signal,
     })
     if (seen.seen !== null) options.outside.seenAt(seen.seen)
-    const [byAddress, byTable] = await Promise.all([
-      meet(network, seen.found, ending.signal),
+    const [byAddress, byRoom] = await Promise.all([
+      dialDiscovered(network, seen.found, ending.signal),
       joinRooms(seen, ending.signal),
     ])
-    const met = byAddress + byTable
+    const met = byAddress + byRoom
     outcome = { ...seen, met }
     connected = network.connected().length
     const open = seen.statuses.filter(({ fault }) => fault === null).length
@@ -109,67 +107,67 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   const joinRooms = async ({ statuses }: VisitResult, signal: AbortSignal): Promise<number> => {
     rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
-    // Who can be dialled is connected by then.
+    // Give direct dials time to succeed before connecting through the relay.
     await sleep(HEAD_START_MS, null, { signal })
-    // Its cluster knows the others, and newcomers ask.
+    // A machine that has found its cluster learns of peers from it, and new machines connect on their own.
     return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
   }
 
-  const look = (): number => {
+  const updateSchedule = (): number => {
     const now = performance.now()
     rooms.joinNewRooms()
     const { cluster, nodes } = options.status()
-    const silent = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
+    const unreachable = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
     schedule.sees(cluster.leader !== null, now)
     schedule.stands(
       {
-        // Others look under the days around theirs, and this clock may be new.
+        // Also republish after a clock jump, because peers look up only yesterday's, today's and tomorrow's keys.
         hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
         callers: network.inboundPeers(),
-        isSilent: (member) => silent.has(member),
+        isSilent: (member) => unreachable.has(member),
       },
       now,
     )
     return now
   }
-  const live = async (): Promise<void> => {
+  const run = async (): Promise<void> => {
     while (!ending.signal.aborted) {
-      const [isKept, isReached] = await once().then(
+      const [isPublished, isReached] = await visit().then(
         ({ keepers, statuses }) => [keepers > 0, statuses.some(({ fault }) => fault === null)] as const,
         (error: unknown) => {
           options.log('warn', 'rendezvous.failed', { message: String(error) })
           return [false, true] as const
         },
       )
-      const since = look()
-      schedule.visited(isKept, isReached, since)
-      // Machines that boot together spread out.
-      const spread = 0.75 + Math.random() / 2
-      for (let now = since; now - since < schedule.pauseMs(now) * spread; now = look())
-        await sleep(LOOK_MS, null, { signal: ending.signal })
+      const since = updateSchedule()
+      schedule.visited(isPublished, isReached, since)
+      // Add jitter, so that machines that boot together do not all query at the same time.
+      const jitter = 0.75 + Math.random() / 2
+      for (let now = since; now - since < schedule.pauseMs(now) * jitter; now = updateSchedule())
+        await sleep(POLL_MS, null, { signal: ending.signal })
     }
   }
-  const life = Promise.all([
-    live().catch(() => undefined),
+  const running = Promise.all([
+    run().catch(() => undefined),
     watchObservedPort({ ...options, rooms }, ending.signal),
   ])
 
   return {
     problems: () => {
-      // Who connected since may be the one not found.
+      // A peer that has connected since the last lookup may be the one that the lookup could not reach.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {
       ending.abort()
-      // Requests to a rendezvous end with the session.
-      await Promise.all([life, rooms.stop()])
+      // Stop the sessions concurrently, because closing them is what ends pending requests to the servers.
+      await Promise.all([running, rooms.stop()])
     },
   }
 }
 
-async function meet(
+async function dialDiscovered(
   network: RendezvousOptions['network'],
   found: VisitResult['found'],
   signal: AbortSignal,
@@ -180,16 +178,16 @@ async function meet(
   )
   const others = found.filter((theirs) => !theirs.some((address) => reached.has(address)))
   let met = found.length - others.length
-  const waiting = shuffled(others).slice(0, MEETINGS_MAX)
+  const waiting = shuffled(others).slice(0, DIALS_MAX)
   const work = async (): Promise<void> => {
     for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop())
       if (await network.dialStranger(next, signal)) met += 1
   }
-  await Promise.all(Array.from({ length: MEETINGS_AT_ONCE }, work))
+  await Promise.all(Array.from({ length: DIALS_AT_ONCE }, work))
   return met
 }
 
-/** The same after a restart, for one entry a day. Does not reveal the node's key. */
+/** Derives the day's DHT identity. It is deterministic, so restarts add no entries, and it hides the node's key. */
 export const keyOfDay = (privateKey: Uint8Array, day: number): Promise<PrivateKey> =>
   generateKeyPairFromSeed(
     'Ed25519',

@@ -1,9 +1,9 @@
 /**
- * This machine's sessions at rendezvous that relay: there machines ask for each other if dialling fails. The
- * libp2p nodes are outside the private swarm, with throwaway keys.
+ * Keeps sessions with relaying rendezvous servers, through which machines connect when direct dials fail. The libp2p
+ * nodes are outside the private network and use ephemeral keys.
  *
- * A session never moves, or everything relayed would end. After a token rotation this machine joins the new
- * room, and stays in the old one for members that missed it.
+ * A session never changes rooms, because that would close its relayed connections. After a token rotation this machine
+ * joins the new token's room, and stays in the old room for members that missed the rotation.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { generateKeyPair } from '@libp2p/crypto/keys'
@@ -37,20 +37,20 @@ import {
 import { publicParts } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
-/** All machines choose the first ones that relay. */
+/** The number of servers to keep sessions with. All machines use the first ones that relay, so they overlap. */
 const RENDEZVOUS_MAX = 3
-/** Tokens that were the newest for a while, and are not configured. */
-const PASSING_MAX = 1
-/** After one visit; these know the others. */
-const MEETINGS_MAX = 8
-/** Long, as everything relayed ends with a session. */
+/** How many rooms to stay in for intermediate tokens, which are neither the newest nor the configured one. */
+const OLD_ROOMS_MAX = 1
+/** The maximum number of machines to connect to from one room listing. Those machines know the rest. */
+const DIALS_MAX = 8
+/** The session timeout. It is generous because closing a session also closes all its relayed connections. */
 const ANSWER_MS = 20_000
 const PAUSE_MIN_MS = 1_000
-/** Some homes have only a session, and their line may come back after hours. */
+/** The maximum reconnect backoff. It stays short even after hours offline, as a site may have no other route. */
 const PAUSE_MAX_MS = 30_000
 
 interface RoomClientOptions {
-  /** The newest first. */
+  /** Returns the known network tokens, newest first. */
   readonly tokens: () => readonly Token[]
   readonly network: Pick<Network, 'id' | 'connected' | 'upgradeStream'>
 }
@@ -58,7 +58,7 @@ interface RoomClientOptions {
 export class RoomClient implements RendezvousRelay {
   readonly #options: RoomClientOptions
   readonly #rendezvous = new Map<string, readonly Multiaddr[]>()
-  /** By name, the newest last. */
+  /** The joined rooms by room ID, with the newest last. */
   readonly #rooms = new Map<string, Room>()
   #isOver = false
 
@@ -80,8 +80,8 @@ export class RoomClient implements RendezvousRelay {
       this.#rooms.set(name, room)
       room.joinAt(this.#rendezvous)
     }
-    const passing = [...this.#rooms].filter(([name]) => !tokens.has(name))
-    for (const [name, room] of passing.slice(0, -PASSING_MAX)) {
+    const oldRooms = [...this.#rooms].filter(([name]) => !tokens.has(name))
+    for (const [name, room] of oldRooms.slice(0, -OLD_ROOMS_MAX)) {
       this.#rooms.delete(name)
       void room.stop().catch(() => undefined)
     }
@@ -101,7 +101,7 @@ export class RoomClient implements RendezvousRelay {
     return this.#first(peer, (session, name) => session.reach(name))
   }
 
-  /** Both ends ask in the same order. */
+  /** Requests a UDP relay ticket. Both peers try the servers in the same order, so they choose the same one. */
   relayTicket(peer: string): Promise<RelayTicket> {
     return this.#first(peer, (session, name) => session.relayTicket(name))
   }
@@ -144,8 +144,8 @@ export class RoomClient implements RendezvousRelay {
 }
 
 /**
- * One token's sessions, with their own libp2p node: a node has one connection with a rendezvous, and a
- * connection one session.
+ * Holds the rendezvous sessions for one token. Each room needs its own libp2p node, because a node has one connection
+ * per server and a connection carries only one session.
  */
 class Room {
   readonly token: Token
@@ -177,16 +177,16 @@ class Room {
     let met = 0
     for (const session of this.sessions) {
       const others = await session.others().catch(() => [])
-      const strangers = others.filter((name) => !known.has(name))
-      met += others.length - strangers.length
-      const meeting = shuffled(strangers)
-        .slice(0, MEETINGS_MAX)
+      const unconnected = others.filter((name) => !known.has(name))
+      met += others.length - unconnected.length
+      const dials = shuffled(unconnected)
+        .slice(0, DIALS_MAX)
         .map(async (name) => {
           await network.upgradeStream(await session.reach(name), null)
           known.add(name)
           met += 1
         })
-      await Promise.allSettled(meeting)
+      await Promise.allSettled(dials)
     }
     return met
   }
@@ -205,7 +205,7 @@ class Room {
     const take = async (stream: Stream): Promise<void> => {
       await acceptOrReject(stream, async (offered, signal) => {
         await offered.receive(textSchema, signal)
-        // Now the other end has to prove the token.
+        // Accept any stream, because the handshake that follows verifies that the other end has the token.
         return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
       })
     }
@@ -231,7 +231,7 @@ class RoomSession {
     this.#node = node
     this.#addresses = addresses
     this.#place = place
-    void this.#live(ending)
+    void this.#run(ending)
   }
 
   get isOpen(): boolean {
@@ -252,7 +252,7 @@ class RoomSession {
     try {
       return await requestRelay(name, connection, RELAYED_MAX)
     } catch (error) {
-      // Perhaps a router dropped the connection; this reopens the session.
+      // A NAT may have dropped the connection. A keepalive detects that and causes the session to be reopened.
       if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
       throw error
     }
@@ -272,7 +272,7 @@ class RoomSession {
     return this.#current.connection
   }
 
-  async #live(ending: AbortSignal): Promise<void> {
+  async #run(ending: AbortSignal): Promise<void> {
     for (let failures = 0; !ending.aborted; failures += 1) {
       try {
         for (; ; failures = 0) {
@@ -286,7 +286,7 @@ class RoomSession {
     }
   }
 
-  /** Until the next keepalive, or the session's loss. One promise for the whole session would leak. */
+  /** Waits until a keepalive is due or the session is lost. Racing a session-long promise would leak memory. */
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       const opened = this.#current
@@ -331,7 +331,7 @@ class RoomSession {
     return opened
   }
 
-  /** What does not answer is dead, with everything relayed. */
+  /** Closes a failed session, along with all connections that are relayed through it. */
   #leave(): void {
     this.#current?.connection.abort(new Error('the session is given up'))
     this.#current = null

@@ -1,35 +1,35 @@
-/** Decides when to visit the rendezvous again, which costs others something. */
+/** Schedules rendezvous lookups, keeping the load on third-party servers low. */
 import { RateLimit } from '../../base/rate-limit.ts'
 
-/** To be found by newcomers. */
+/** How often a machine that has found its cluster republishes its addresses, so that new machines can find it. */
 export const SETTLED_PAUSE_MS = 60 * 60_000
 export const PAUSE_MIN_MS = 5_000
 export const PAUSE_MAX_MS = 10 * 60_000
-/** None answers, so nobody is disturbed, and a person may have just opened its port. */
+/** The maximum backoff while no server answers. Retries load no server, and an operator may be opening the port. */
 export const UNREACHED_MAX_MS = 30_000
-/** Elections have no leader either, and must not cause a visit. */
+/** How long the leader or a peer must be missing before that triggers a lookup. A normal election is shorter. */
 export const LOST_MS = 15_000
-/** Early visits: a member that is off looks like one that searches in vain. */
+/** Rate-limits early lookups, because a powered-off member looks the same as one that cannot find this machine. */
 const EARLY_PER_SECOND = 1 / 600
 const EARLY_AT_ONCE = 3
 
 export interface Reachability {
   readonly hasMoved: boolean
-  /** From other sites, and connected. */
+  /** The connected peers that dialled this machine from other sites. */
   readonly callers: readonly string[]
   isSilent(member: string): boolean
 }
 
 export class VisitSchedule {
   #settledAt = Number.NEGATIVE_INFINITY
-  #vain = 0
-  #isKept = false
+  #failures = 0
+  #isPublished = false
   #isReached = true
   readonly #callers = new Set<string>()
-  /** Since then some are silent: perhaps the router has a new address, unknown to them. */
+  /** Since when a peer that had dialled in has been unreachable. Our public address may have changed. */
   #missedSince: number | null = null
   readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
-  #isSought = false
+  #mustRepublish = false
 
   sees(isSettled: boolean, now: number): void {
     if (isSettled) this.#settledAt = now
@@ -40,31 +40,28 @@ export class VisitSchedule {
     const isMissed = [...this.#callers].some(isSilent)
     this.#missedSince = isMissed ? (this.#missedSince ?? now) : null
     const isLong = this.#missedSince !== null && now - this.#missedSince >= LOST_MS
-    if (!this.#isSought && (hasMoved || isLong)) this.#isSought = this.#early.take(1, now)
+    if (!this.#mustRepublish && (hasMoved || isLong)) this.#mustRepublish = this.#early.take(1, now)
   }
 
   hasCluster(now: number): boolean {
     return now - this.#settledAt < LOST_MS
   }
 
-  /**
-   * @param isKept published this machine's addresses
-   * @param isReached any rendezvous answered
-   */
-  visited(isKept: boolean, isReached: boolean, now: number): void {
-    this.#isKept = isKept
+  /** Records a lookup's result: whether our addresses were published, and whether any server answered. */
+  visited(isPublished: boolean, isReached: boolean, now: number): void {
+    this.#isPublished = isPublished
     this.#isReached = isReached
-    this.#isSought = false
+    this.#mustRepublish = false
     this.#missedSince = null
     this.#callers.clear()
-    this.#vain = isKept && this.hasCluster(now) ? 0 : this.#vain + 1
+    this.#failures = isPublished && this.hasCluster(now) ? 0 : this.#failures + 1
   }
 
-  /** Shrinks without the cluster, or while others search for this machine. */
+  /** Returns the delay until the next lookup. It is short without a cluster, or if peers may need our new address. */
   pauseMs(now: number): number {
-    if (this.#isSought) return PAUSE_MIN_MS
-    if (this.#isKept && this.hasCluster(now)) return SETTLED_PAUSE_MS
+    if (this.#mustRepublish) return PAUSE_MIN_MS
+    if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS
     const longestMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS
-    return Math.min(PAUSE_MIN_MS * 2 ** Math.max(this.#vain - 1, 0), longestMs)
+    return Math.min(PAUSE_MIN_MS * 2 ** Math.max(this.#failures - 1, 0), longestMs)
   }
 }

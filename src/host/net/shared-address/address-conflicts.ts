@@ -4,68 +4,68 @@ import type { HeldAddress } from './held-address.ts'
 import { answererOf, isRefused, rivalOf } from './network-interface.ts'
 import { contested, taken } from './problems.ts'
 
-/** How long a machine outside the cluster gets to give the address up. */
-const STRANGER_MS = 30_000
+/** How long to wait before trying again when a machine outside the cluster uses the shared address. */
+const BACKOFF_MS = 30_000
 
-/** A machine outside the cluster that has the address. */
-interface Stranger {
-  /** Until then this machine does not try to take the address. */
+/** A conflict with a machine outside the cluster that uses the shared address. */
+interface Conflict {
+  /** The time before which this machine does not try to take the address. */
   readonly freeUntil: number
-  /** Until then the problem is reported. The next try renews it. */
+  /** The time until which the problem is reported. Each new detection extends it. */
   readonly until: number
   readonly problems: readonly HostProblem[]
 }
 
-const NOBODY: Stranger = { freeUntil: 0, until: 0, problems: [] }
+const NO_CONFLICT: Conflict = { freeUntil: 0, until: 0, problems: [] }
 
 export class AddressConflicts {
-  #stranger = NOBODY
-  #contest: readonly HostProblem[] = []
+  #conflict = NO_CONFLICT
+  #duplicateProblems: readonly HostProblem[] = []
 
-  /** This server leaves the address to a stranger for now. */
+  /** Whether this server is backing off because a machine outside the cluster uses the address. */
   get isKeptFree(): boolean {
-    return performance.now() < this.#stranger.freeUntil
+    return performance.now() < this.#conflict.freeUntil
   }
 
   get strangerProblems(): readonly HostProblem[] {
-    return performance.now() < this.#stranger.until ? this.#stranger.problems : []
+    return performance.now() < this.#conflict.until ? this.#conflict.problems : []
   }
 
-  /** Another machine has the address as well as this one. */
+  /** The problems to report while both this server and another machine use the address. */
   get rivalProblems(): readonly HostProblem[] {
-    return this.#contest
+    return this.#duplicateProblems
   }
 
-  /** Asks the LAN who has the address, and keeps it free for whoever answers. */
+  /** Probes the LAN for the address, and starts backing off if another machine answers. */
   async isTaken(address: string, card: string): Promise<boolean> {
     const mac = await answererOf(address, card)
-    if (mac !== null) this.#keepFree(address, mac)
+    if (mac !== null) this.#backOff(address, mac)
     return mac !== null
   }
 
-  /** @returns `refused` if the kernel found the address to be a duplicate, `moved` if the answer is outdated */
+  /** Checks for duplicates. Returns `refused` if the kernel found one, or `moved` if the address was released. */
   async lookForRival(held: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
     const mine = held.placed
     if (mine === null) return 'moved'
     const { address, card } = mine
     const [isNotOurs, rival] = [await isRefused(address, card), await rivalOf(address, card)]
     if (held.placed !== mine) return 'moved'
-    if (isNotOurs) this.#keepFree(address, null)
-    this.#contest = rival === null ? [] : [contested(address, rival)]
+    if (isNotOurs) this.#backOff(address, null)
+    this.#duplicateProblems = rival === null ? [] : [contested(address, rival)]
     return isNotOurs ? 'refused' : 'held'
   }
 
   forgetStranger(): void {
-    this.#stranger = NOBODY
+    this.#conflict = NO_CONFLICT
   }
 
   forgetRival(): void {
-    this.#contest = []
+    this.#duplicateProblems = []
   }
 
-  #keepFree(address: string, mac: string | null): void {
+  #backOff(address: string, mac: string | null): void {
     const now = performance.now()
-    const until = now + 2 * STRANGER_MS
-    this.#stranger = { freeUntil: now + STRANGER_MS, until, problems: [taken(address, mac)] }
+    const until = now + 2 * BACKOFF_MS
+    this.#conflict = { freeUntil: now + BACKOFF_MS, until, problems: [taken(address, mac)] }
   }
 }

@@ -1,19 +1,19 @@
-/** Sets the shared address on a network card for the time of a lease, renews it, announces it and removes it. */
+/** Assigns the shared address to a network interface for the duration of a lease, and renews and announces it. */
 import { networkInterfaces } from 'node:os'
 import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
 
-/** When the announcement is repeated, because a broadcast may be lost. */
+/** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */
 const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
-/** The kernel removes expired addresses several at a time, up to this late. */
+/** The kernel removes expired addresses in batches, up to this long after they expire. */
 const KERNEL_MS = 250
 
 type Outcome =
-  /** The address was on the card already, or too little of the lease is left to set it. */
+  /** The address was already on the interface, or too little of the lease is left to assign it. */
   | { readonly kind: 'unchanged' }
-  /** `isLate`: the lease ended meanwhile, so the address was not announced. */
+  /** The address was assigned. `isLate` means that the lease expired meanwhile, so it was not announced. */
   | { readonly kind: 'set'; readonly isLate: boolean }
   | { readonly kind: 'failed'; readonly fault: string }
 
@@ -30,7 +30,7 @@ export class HeldAddress {
     this.#placed = this.#kept.read()
   }
 
-  /** What this daemon or an earlier one has set. The kernel may have removed it since. */
+  /** The address that this or an earlier daemon run assigned. The kernel may have expired it since. */
   get placed(): PlacedAddress | null {
     return this.#placed
   }
@@ -39,12 +39,12 @@ export class HeldAddress {
     return this.#placed !== null && isOn(this.#placed.address)
   }
 
-  /** Takes over an address that an earlier run left on the card. */
+  /** Takes over an address that an earlier daemon run left on the interface. */
   adopt(found: PlacedAddress): void {
     this.#placed ??= found
   }
 
-  /** @param until the lease's end, in monotonic milliseconds */
+  /** Assigns or renews the address on interface `card` until the lease ends (monotonic milliseconds). */
   async hold(address: string, card: string, until: number): Promise<Outcome> {
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
@@ -58,7 +58,7 @@ export class HeldAddress {
     if (fault !== null) return { kind: 'failed', fault }
     this.#placed = { address, card }
     this.#log('info', 'address.set', { address, card })
-    // The daemon was frozen, and the neighbours know a newer holder.
+    // If the daemon stalled past the lease's end, announcing would steal traffic from the new lease holder.
     if (performance.now() >= until) return { kind: 'set', isLate: true }
     this.announce()
     this.#endAnnouncements()
@@ -78,7 +78,7 @@ export class HeldAddress {
     await this.#kept.forget()
   }
 
-  /** The address stays on the card until its lease ends. */
+  /** Stops renewing and announcing. The address stays on the interface until its lease expires. */
   async leave(): Promise<void> {
     this.#endAnnouncements()
     await this.#renewals.stop()
@@ -89,6 +89,6 @@ export class HeldAddress {
   }
 }
 
-/** Whether a card of this machine has the address. A card without a cable has none. */
+/** Whether a local interface has the address. Interfaces whose link is down do not count. */
 export const isOn = (address: string): boolean =>
   Object.values(networkInterfaces()).some((list) => list?.some((each) => each.address === address))

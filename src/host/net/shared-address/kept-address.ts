@@ -1,4 +1,4 @@
-/** A cluster's only server keeps the shared address while no daemon runs, and notes that in a file. */
+/** Records the shared address and its interface (`card`) on a sole server, where the address outlives the daemon. */
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -10,14 +10,14 @@ import { removeAddress } from './network-interface.ts'
 const keptSchema = z.strictObject({ address: z.string(), card: z.string() })
 export type PlacedAddress = Readonly<z.infer<typeof keptSchema>>
 
-/** Takes that address off its card. @returns the address, or null */
+/** Removes the recorded shared address from its interface. Returns the address, or null if none is recorded. */
 export async function removeKeptAddress(stateDirectory: string): Promise<string | null> {
   const kept = keptFile(stateDirectory).read()
   if (kept !== null) await removeAddress(kept.address, kept.card)
   return kept?.address ?? null
 }
 
-/** Remembers an address that never expires, for the next run to remove. */
+/** Manages the file that records a non-expiring address, so that a later daemon run can remove the address. */
 export function keptFile(directory: string) {
   const path = join(directory, 'address.json')
   const read = (): PlacedAddress | null => {

@@ -1,4 +1,4 @@
-/** An extra address on a network card, by `ip` and the kernel. */
+/** Adds, removes, probes and announces a secondary IP address on a network interface, using `ip`. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
 import { runNetworkTool, toolEnvironment } from '../mesh/network-tools.ts'
 import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 
-/** Discard protocol (RFC 863). */
+/** The port of the discard protocol (RFC 863). */
 const DISCARD = 9
 
 const addressesSchema = z.array(
@@ -44,75 +44,72 @@ const neighboursSchema = z.array(
   z.object({ dst: z.string(), lladdr: z.string().optional(), state: z.array(z.string()).default([]) }),
 )
 
-async function ask<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | null> {
+async function queryIp<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | null> {
   const { ok, stdout } = await runNetworkTool('ip', ['-json', ...args])
-  // Without a result, some releases print nothing.
+  // Some versions of `ip` print nothing instead of an empty array.
   return ok ? schema.parse(stdout.trim() === '' ? [] : JSON.parse(stdout)) : null
 }
 
 const asRange = (address: string): string => `${address}/${isIPv6(address) ? 128 : 32}`
 
 export type AddressPlace =
-  /** `isSet`: muster has already set it there. */
+  /** The address belongs on the network interface `card`. `isSet` means that muster has already assigned it. */
   | { readonly kind: 'card'; readonly card: string; readonly isSet: boolean }
   | { readonly kind: 'own'; readonly card: string }
   | { readonly kind: 'none' }
 
 export async function placeOf(address: string): Promise<AddressPlace> {
-  const held = (await ask(addressesSchema, 'address', 'show', 'to', asRange(address))) ?? []
+  const held = (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address))) ?? []
   for (const { ifname, addr_info } of held) {
     const found = addr_info.find(({ local }) => local === address)
     if (ifname === undefined || found === undefined) continue
-    // muster's own has this mark. With IPv6 it also keeps the kernel from choosing it as a source.
+    // muster marks its address as deprecated. For IPv6 that also stops the kernel from using it as a source address.
     const isShared = found.deprecated === true && found.prefixlen === (isIPv6(address) ? 128 : 32)
     return isShared ? { kind: 'card', card: ifname, isSet: true } : { kind: 'own', card: ifname }
   }
-  // `fibmatch`: a default route without a gateway is no network of the address.
-  const [route] = (await ask(routesSchema, 'route', 'get', 'fibmatch', address)) ?? []
+  // `fibmatch` returns the matching route, so a default route without a gateway is not mistaken for a local subnet.
+  const [route] = (await queryIp(routesSchema, 'route', 'get', 'fibmatch', address)) ?? []
   const { dst, dev, gateway, type } = route ?? {}
-  const isNear = dev !== undefined && dst !== 'default' && gateway === undefined && type === undefined
-  return isNear && dev !== 'lo' && !isVirtualOrTunnel(dev)
+  const isOnLink = dev !== undefined && dst !== 'default' && gateway === undefined && type === undefined
+  return isOnLink && dev !== 'lo' && !isVirtualOrTunnel(dev)
     ? { kind: 'card', card: dev, isSet: false }
     : { kind: 'none' }
 }
 
-/**
- * The kernel removes the address after `seconds`, whatever becomes of muster.
- * @returns the error of `ip`, or null
- */
+/** Assigns an address that the kernel removes after `seconds`, even if muster dies. Returns the error text or null. */
 export async function setAddress(
   address: string,
-  card: string,
+  device: string,
   seconds: number | 'forever',
 ): Promise<string | null> {
-  // The kernel then tells the neighbours, after duplicate address detection.
+  // With `ndisc_notify`, the kernel announces the address to its neighbours after duplicate address detection.
   if (isIPv6(address))
-    await writeFile(`/proc/sys/net/ipv6/conf/${card}/ndisc_notify`, '1').catch(() => undefined)
-  const { ok, stderr } = await runNetworkTool('ip', commandLine(address, card, seconds))
+    await writeFile(`/proc/sys/net/ipv6/conf/${device}/ndisc_notify`, '1').catch(() => undefined)
+  const { ok, stderr } = await runNetworkTool('ip', commandLine(address, device, seconds))
   return ok ? null : stderr.trim()
 }
 
-const commandLine = (address: string, card: string, seconds: number | 'forever'): string[] => [
-  ...['address', 'replace', asRange(address), 'dev', card],
+const commandLine = (address: string, device: string, seconds: number | 'forever'): string[] => [
+  ...['address', 'replace', asRange(address), 'dev', device],
   ...['valid_lft', String(seconds), 'preferred_lft', '0'],
 ]
 
-/** `ip` takes a millisecond for a line. */
-const LAST_WORDS_MS = 500
+/** How long `ip -batch` gets to finish its input before it is killed. Each line takes about a millisecond. */
+const EXIT_TIMEOUT_MS = 500
 
 /**
- * Renews lifetimes through one lasting `ip`: starting one each second costs more than the rest of an idle
- * daemon.
+ * Renews address lifetimes through one long-running `ip -batch`. Spawning `ip` every second would cost more CPU than
+ * everything else in an idle daemon.
  */
 export class Renewals {
   #ip: ChildProcess | null = null
 
-  renew(address: string, card: string, seconds: number | 'forever'): void {
+  renew(address: string, device: string, seconds: number | 'forever'): void {
     this.#ip ??= this.#start()
-    this.#ip.stdin?.write(`${commandLine(address, card, seconds).join(' ')}\n`)
+    this.#ip.stdin?.write(`${commandLine(address, device, seconds).join(' ')}\n`)
   }
 
-  /** Resolves once no written renewal can still take effect. */
+  /** Stops `ip`, and resolves once no queued renewal can still take effect. */
   async stop(): Promise<void> {
     const ip = this.#ip
     this.#ip = null
@@ -120,12 +117,12 @@ export class Renewals {
     ip.ref()
     const ended = once(ip, 'exit')
     ip.stdin?.end()
-    const late = setTimeout(() => ip.kill('SIGKILL'), LAST_WORDS_MS)
+    const late = setTimeout(() => ip.kill('SIGKILL'), EXIT_TIMEOUT_MS)
     await ended.catch(() => undefined)
     clearTimeout(late)
   }
 
-  /** Ends with the daemon, which closes its input. */
+  /** Starts `ip -batch`, which exits with the daemon because its standard input closes. */
   #start(): ChildProcess {
     const ip = spawn('ip', ['-force', '-batch', '-'], {
       stdio: ['pipe', 'ignore', 'ignore'],
@@ -134,7 +131,7 @@ export class Renewals {
     const forget = (): void => {
       if (this.#ip === ip) this.#ip = null
     }
-    // The caller sets the address again where it is missing.
+    // If `ip` dies, the next renewal restarts it, and the caller reassigns an address that has expired.
     ip.once('error', forget).once('exit', forget)
     ip.stdin.on('error', forget)
     ip.unref()
@@ -142,79 +139,78 @@ export class Renewals {
   }
 }
 
-/** @throws if the card still has it: no other server may take it then */
-export async function removeAddress(address: string, card: string): Promise<void> {
-  const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', card])
+/** Removes the address. Throws if the interface still has it, because no other server may take it over then. */
+export async function removeAddress(address: string, device: string): Promise<void> {
+  const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', device])
   if (ok) return
-  // It expired before, or the card is gone.
-  const held = (await ask(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', card)) ?? []
+  // The deletion also fails harmlessly if the address has already expired or the interface is gone.
+  const held =
+    (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', device)) ?? []
   if (held.some(({ addr_info }) => addr_info.length > 0)) throw new Error(stderr.trim())
 }
 
-/** For two requests: the kernel sends one a second. */
+/** Long enough for two ARP or neighbour discovery requests, which the kernel sends one second apart. */
 const ANSWER_MS = 1_200
-const LOOK_MS = 100
+const POLL_MS = 100
 
-/** The MAC address of whoever has this address now, or null. */
-export async function answererOf(address: string, card: string): Promise<string | null> {
-  await runNetworkTool('ip', ['neighbour', 'delete', address, 'dev', card])
+/** Returns the MAC address of the machine that currently answers for this IP address, or null. */
+export async function answererOf(address: string, device: string): Promise<string | null> {
+  await runNetworkTool('ip', ['neighbour', 'delete', address, 'dev', device])
   await sendFrom(null, address)
-  // `ip` takes a second on a very busy machine.
+  // Use a deadline instead of counting attempts, because `ip` can take a second on a very busy machine.
   for (const end = performance.now() + ANSWER_MS; performance.now() < end; ) {
-    await sleep(LOOK_MS)
-    const [found] = (await ask(neighboursSchema, 'neighbour', 'show', 'to', address, 'dev', card)) ?? []
+    await sleep(POLL_MS)
+    const [found] = (await queryIp(neighboursSchema, 'neighbour', 'show', 'to', address, 'dev', device)) ?? []
     if (found?.lladdr !== undefined && !found.state.includes('FAILED')) return found.lladdr
   }
   return null
 }
 
-/** The kernel ignores answers during an entry's first second, and then asks again. */
-const RIVAL_MS = 2_000
+/** How long a duplicate check waits. The kernel ignores replies in a neighbour entry's first second, then retries. */
+const DUPLICATE_CHECK_MS = 2_000
 
 /**
- * IPv6 only: somebody else had the address first, so the kernel does not use it. Only an address without a
- * lifetime stays on the card with this mark. The kernel deletes others.
+ * Whether IPv6 duplicate address detection failed, so that the kernel does not use the address. Only a non-expiring
+ * address stays on the interface with the `dadfailed` flag. The kernel deletes other addresses.
  */
-export async function isRefused(address: string, card: string): Promise<boolean> {
+export async function isRefused(address: string, device: string): Promise<boolean> {
   if (!isIPv6(address)) return false
-  await sleep(RIVAL_MS)
-  const held = (await ask(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', card)) ?? []
+  await sleep(DUPLICATE_CHECK_MS)
+  const held =
+    (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', device)) ?? []
   return held.some(({ addr_info }) => addr_info.some(({ dadfailed }) => dadfailed === true))
 }
 
-/**
- * The MAC address of a machine that has this address as well, or null. With IPv6 none takes an address in
- * use.
- */
-export async function rivalOf(address: string, card: string): Promise<string | null> {
+/** Returns the MAC address of another machine that also uses this IPv4 address. IPv6 prevents duplicates itself. */
+export async function rivalOf(address: string, device: string): Promise<string | null> {
   if (isIPv6(address)) return null
-  // Packets to an own address never leave this machine. But the kernel probes an entry that somebody wrote,
-  // at the MAC address written there: here, broadcast.
-  const place = [address, 'dev', card]
-  await runNetworkTool('ip', ['neighbour', 'replace', ...place, 'lladdr', EVERYBODY, 'nud', 'probe'])
-  await sleep(RIVAL_MS)
-  const [found] = (await ask(neighboursSchema, 'neighbour', 'show', 'to', ...place)) ?? []
-  await runNetworkTool('ip', ['neighbour', 'delete', ...place])
-  return found?.lladdr === undefined || found.lladdr === EVERYBODY ? null : found.lladdr
+  // Packets to a local address never leave the machine. To send an ARP request anyway, add a neighbour entry with the
+  // broadcast MAC address in the `probe` state, which the kernel then probes.
+  const entry = [address, 'dev', device]
+  await runNetworkTool('ip', ['neighbour', 'replace', ...entry, 'lladdr', BROADCAST_MAC, 'nud', 'probe'])
+  await sleep(DUPLICATE_CHECK_MS)
+  const [found] = (await queryIp(neighboursSchema, 'neighbour', 'show', 'to', ...entry)) ?? []
+  await runNetworkTool('ip', ['neighbour', 'delete', ...entry])
+  return found?.lladdr === undefined || found.lladdr === BROADCAST_MAC ? null : found.lladdr
 }
 
-const EVERYBODY = 'ff:ff:ff:ff:ff:ff'
+const BROADCAST_MAC = 'ff:ff:ff:ff:ff:ff'
 
-/** Tells the neighbours where the address is now. For IPv6 the kernel does. */
-export async function announce(address: string, card: string): Promise<void> {
-  if (isIPv6(address) || (await sendGratuitousArp(address, card))) return
-  await askInItsName(address, card)
+/** Announces the address by ARP, so that neighbours update their caches. The kernel does this for IPv6. */
+export async function announce(address: string, device: string): Promise<void> {
+  if (isIPv6(address) || (await sendGratuitousArp(address, device))) return
+  await triggerArpRequest(address, device)
 }
 
 const ARPING_MS = 3_000
 
 /**
- * Some routers heed only a request whose sender and target are the same (RFC 5227). That takes a raw socket,
- * which Node does not have. arping refuses an address that the card has lost meanwhile.
- * @returns false on a machine without the arping of iputils or busybox
+ * Sends a gratuitous ARP request (RFC 5227), the only announcement that some routers accept. It runs arping, because
+ * Node has no raw sockets. arping refuses to announce an address that the interface no longer has.
+ * @returns false if the arping of iputils or busybox is missing or fails
  */
-async function sendGratuitousArp(address: string, card: string): Promise<boolean> {
-  const { failed } = await execa('arping', ['-U', '-c', '1', '-I', card, address], {
+async function sendGratuitousArp(address: string, device: string): Promise<boolean> {
+  const { failed } = await execa('arping', ['-U', '-c', '1', '-I', device, address], {
     env: toolEnvironment(),
     extendEnv: false,
     stdio: 'ignore',
@@ -225,30 +221,29 @@ async function sendGratuitousArp(address: string, card: string): Promise<boolean
 }
 
 /**
- * Sending from the address to an unknown neighbour has the kernel broadcast an ARP request in its name.
- *
- * This machine must send nothing else to that neighbour: otherwise the kernel asks in its own name first, and
- * clients use the former holder until their entries are half a minute old.
+ * Makes the kernel broadcast an ARP request from the shared address, by sending a packet to an unresolved neighbour.
+ * This machine must send no other traffic to that neighbour. Otherwise the kernel resolves it from the primary address
+ * first, and clients keep using the previous lease holder for up to half a minute.
  */
-async function askInItsName(address: string, card: string): Promise<void> {
-  const known = (await ask(neighboursSchema, '-4', 'neighbour', 'show', 'dev', card)) ?? []
+async function triggerArpRequest(address: string, device: string): Promise<void> {
+  const known = (await queryIp(neighboursSchema, '-4', 'neighbour', 'show', 'dev', device)) ?? []
   const own = Object.values(networkInterfaces()).flatMap((list = []) => list.map((each) => each.address))
   const used = new Set([...own, ...known.map(({ dst }) => dst)])
-  const networks = (networkInterfaces()[card] ?? []).flatMap(({ family, cidr }) =>
+  const networks = (networkInterfaces()[device] ?? []).flatMap(({ family, cidr }) =>
     family === 'IPv4' && cidr !== null ? [cidr] : [],
   )
   const quiet = neighboursOf(address, networks).find((each) => !used.has(each))
   if (quiet === undefined) return
   await sendFrom(address, quiet)
-  // The kernel keeps such entries for long, and one day no neighbour would be unknown.
-  await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', card])
+  // Delete the neighbour entry, because the kernel keeps it for a long time and unresolved neighbours would run out.
+  await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', device])
 }
 
 const NEIGHBOURS = 64
 
 /**
- * Other addresses of the same network, used or not, the nearest first; never the network's first and last.
- * @param own the card's IPv4 addresses, such as `192.0.2.70/26`
+ * Lists other addresses in the same subnet, nearest first, excluding the network and broadcast addresses.
+ * @param own the interface's IPv4 addresses, such as `192.0.2.70/26`
  */
 export function neighboursOf(address: string, own: readonly string[]): readonly string[] {
   const ip = ipaddr.IPv4.parse(address)
@@ -262,7 +257,7 @@ export function neighboursOf(address: string, own: readonly string[]): readonly 
     .map(ipv4FromNumber)
 }
 
-/** Only makes the kernel resolve the receiver. */
+/** Sends a dummy datagram whose only purpose is to make the kernel resolve the destination's MAC address. */
 async function sendFrom(source: string | null, to: string): Promise<void> {
   const socket = createSocket(isIPv6(to) ? 'udp6' : 'udp4')
   socket.on('error', () => undefined)
@@ -271,14 +266,14 @@ async function sendFrom(source: string | null, to: string): Promise<void> {
     await once(socket, 'listening')
     await new Promise<void>((resolve) => socket.send(new Uint8Array(1), DISCARD, to, () => resolve()))
   } catch {
-    // The address went away again meanwhile.
+    // The source address was removed in the meantime.
   } finally {
     socket.close()
   }
 }
 
-export async function isLeased(card: string): Promise<boolean> {
-  const found = (await ask(addressesSchema, '-4', 'address', 'show', 'dev', card)) ?? []
+export async function isLeased(device: string): Promise<boolean> {
+  const found = (await queryIp(addressesSchema, '-4', 'address', 'show', 'dev', device)) ?? []
   return found.some(({ addr_info }) =>
     addr_info.some(({ dynamic, deprecated }) => dynamic === true && !deprecated),
   )

@@ -1,10 +1,11 @@
+/** Defines the problems that a server reports about the shared address. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =
   'If it is kube-vip on a server: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
 
-/** @param mac null if unknown */
+/** Reports that another machine already uses the shared address. `mac` is null if unknown. */
 export const taken = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
   severity: 'error',
@@ -26,10 +27,10 @@ export const outside = (address: string): HostProblem => ({
   hint: `connect it to that network; if no server is in that network, ${OTHER}`,
 })
 
-export const ownAddress = (address: string, card: string): HostProblem => ({
+export const ownAddress = (address: string, device: string): HostProblem => ({
   code: 'address.own',
   severity: 'error',
-  message: `the shared address ${address} is this machine’s own address (${card})`,
+  message: `the shared address ${address} is this machine’s own address (${device})`,
   hint: `give this machine another address, or ${OTHER}. ${KUBE_VIP}`,
 })
 

@@ -1,4 +1,4 @@
-/** Holds the shared address on a network card while the core's lease lasts (core/shared-address/lease.ts). */
+/** Keeps the shared address on an interface while this server holds its lease (core/shared-address/lease.ts). */
 import { isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,12 +15,12 @@ import { HeldAddress, isOn } from './held-address.ts'
 import { type AddressPlace, isLeased, placeOf } from './network-interface.ts'
 import { notSet, outside, ownAddress } from './problems.ts'
 
-const LOOK_MS = 10_000
-/** How long a daemon that ends waits for another server to take the address. */
+const CHECK_MS = 10_000
+/** How long a stopping daemon waits for another server to take over the address. */
 const HAND_OVER_MS = 1_500
-const FAREWELL_MS = 250
-/** Each look ends with an announcement, for a router that was away when the address moved. */
-const RIVAL_LOOK_MS = 30_000
+const FLUSH_MS = 250
+/** The interval of the duplicate check. Each check re-announces the address, for routers that missed a failover. */
+const DUPLICATE_CHECK_MS = 30_000
 
 interface Parts {
   readonly stateDirectory: string
@@ -32,9 +32,9 @@ interface Parts {
 
 export interface SharedAddress {
   apply(order: AddressOrder): void
-  /** Waits for another server to take the address. @param ask tells the core */
+  /** Requests a handover from the core by calling `ask`, and waits for another server to take the address. */
   handOver(ask: () => void): Promise<void>
-  /** @param keep leaves the address until its lease ends */
+  /** Stops the controller. With `keep`, the address stays assigned until its lease expires. */
   stop(keep: boolean): Promise<void>
 }
 
@@ -52,16 +52,16 @@ class AddressController implements SharedAddress {
   readonly #held: HeldAddress
   readonly #conflicts = new AddressConflicts()
   readonly #loop: ControllerLoop
-  readonly #endRivalLooks = pollEvery(RIVAL_LOOK_MS, () => this.#watchForRival())
+  readonly #stopDuplicateChecks = pollEvery(DUPLICATE_CHECK_MS, () => this.#checkDuplicate())
   #order: AddressOrder | null = null
-  #told: AddressFacts | null = null
+  #reported: AddressFacts | null = null
   #place: AddressPlace = { kind: 'none' }
   #problems: readonly HostProblem[] = []
-  #lookedAt = Number.NEGATIVE_INFINITY
-  #lookedFor: string | null = null
-  /** The card's own address comes from DHCP. */
+  #checkedAt = Number.NEGATIVE_INFINITY
+  #checkedAddress: string | null = null
+  /** Whether the interface's primary address comes from DHCP. */
   #isDhcp = false
-  /** `ip` failed to set the address. This server offers to hold it again after the next look. */
+  /** Whether `ip` failed to assign the address. The server offers to hold it again after the next check. */
   #fails = false
 
   constructor(parts: Parts) {
@@ -77,7 +77,7 @@ class AddressController implements SharedAddress {
 
   async handOver(ask: () => void): Promise<void> {
     const order = this.#order
-    // The only server has nobody to take it.
+    // There is nothing to hand over if this server does not hold the address or is the only server.
     if (
       this.#held.placed === null ||
       order === null ||
@@ -88,12 +88,12 @@ class AddressController implements SharedAddress {
     ask()
     const until = performance.now() + HAND_OVER_MS
     while (this.#held.placed !== null && performance.now() < until) await sleep(20)
-    // The connections end next. Who has not heard by then would keep the address free for seconds.
-    await sleep(FAREWELL_MS)
+    // Let the release reach the other servers before disconnecting, or the address would stay unassigned for seconds.
+    await sleep(FLUSH_MS)
   }
 
   async stop(keep: boolean): Promise<void> {
-    this.#endRivalLooks()
+    this.#stopDuplicateChecks()
     this.#order = null
     await this.#loop.stop()
     await this.#held.leave()
@@ -102,31 +102,37 @@ class AddressController implements SharedAddress {
 
   async #begin(): Promise<Controller> {
     const left = this.#held.placed
-    // The plan's address changed while no daemon ran.
+    // Remove a leftover address if the plan's shared address changed while the daemon was down.
     if (left !== null && left.address !== this.#parts.expected) await this.#remove().catch(() => undefined)
-    return { isCoalesced: true, reconcile: () => this.#pass().then(() => LOOK_MS) }
+    return { isCoalesced: true, reconcile: () => this.#pass().then(() => CHECK_MS) }
   }
 
   async #pass(): Promise<void> {
     const order = this.#order
     if (order === null) return
     try {
-      await this.#carryOut(order)
+      await this.#reconcile(order)
     } catch (error) {
       const { address } = order
       const problems = [notSet(address ?? '', errorText(error))]
       this.#problems = problems
-      this.#report({ address, canHold: false, isSet: this.#held.isOn, done: this.#told?.done ?? 0, problems })
+      this.#report({
+        address,
+        canHold: false,
+        isSet: this.#held.isOn,
+        done: this.#reported?.done ?? 0,
+        problems,
+      })
     }
   }
 
-  async #carryOut({ address, hold: wanted, isNew, number }: AddressOrder): Promise<void> {
+  async #reconcile({ address, hold: wanted, isNew, number }: AddressOrder): Promise<void> {
     const { placed } = this.#held
     if (placed !== null && placed.address !== address) await this.#remove()
     if (address === null)
       return this.#report({ address, canHold: false, isSet: false, done: number, problems: [] })
-    const isStale = performance.now() - this.#lookedAt >= LOOK_MS && !isOn(address)
-    if (this.#lookedFor !== address || isStale) await this.#look(address)
+    const isStale = performance.now() - this.#checkedAt >= CHECK_MS && !isOn(address)
+    if (this.#checkedAddress !== address || isStale) await this.#findInterface(address)
     if (wanted === 'no') await this.#remove()
     if (typeof wanted !== 'string') await this.#hold(address, isNew)
     const fits = this.#place.kind === 'card' && isInNetwork(this.#place.card, address)
@@ -134,18 +140,18 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // Renewals are no news.
-      done: wanted === 'no' ? number : (this.#told?.done ?? 0),
+      // Acknowledge only orders to release the address, so that lease renewals do not each cause a report.
+      done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),
     })
   }
 
-  /** Finds the card whose network has the address. */
-  async #look(address: string): Promise<void> {
-    if (this.#lookedFor !== address) this.#conflicts.forgetStranger()
-    this.#lookedFor = address
-    this.#lookedAt = performance.now()
+  /** Finds the network interface whose subnet contains the address. */
+  async #findInterface(address: string): Promise<void> {
+    if (this.#checkedAddress !== address) this.#conflicts.forgetStranger()
+    this.#checkedAddress = address
+    this.#checkedAt = performance.now()
     this.#fails = false
     const before = this.#place
     const place = await placeOf(address)
@@ -169,7 +175,7 @@ class AddressController implements SharedAddress {
       this.#problems = this.#conflicts.strangerProblems
       return
     }
-    // The lease may have been renewed or ended while this machine looked.
+    // Read the order again, because the lease may have been renewed or ended during the conflict check.
     const order = this.#order
     if (order?.address !== address || typeof order.hold === 'string') return
     this.#problems = []
@@ -177,7 +183,7 @@ class AddressController implements SharedAddress {
     if (outcome.kind === 'unchanged') return
     this.#fails = outcome.kind === 'failed'
     if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.fault)]
-    else if (!outcome.isLate) this.#watchForRival()
+    else if (!outcome.isLate) this.#checkDuplicate()
   }
 
   async #remove(): Promise<void> {
@@ -185,8 +191,8 @@ class AddressController implements SharedAddress {
     this.#conflicts.forgetRival()
   }
 
-  /** Nobody can be kept from using the address, but this server can report it and announce itself again. */
-  #watchForRival(): void {
+  /** Checks whether another machine uses the address. That cannot be prevented, so report it and re-announce. */
+  #checkDuplicate(): void {
     this.#conflicts
       .lookForRival(this.#held)
       .then((found) => {
@@ -199,15 +205,15 @@ class AddressController implements SharedAddress {
   }
 
   #report(facts: AddressFacts): void {
-    if (isDeepStrictEqual(facts, this.#told)) return
-    this.#told = facts
+    if (isDeepStrictEqual(facts, this.#reported)) return
+    this.#reported = facts
     this.#parts.onFacts(facts)
   }
 }
 
 /**
- * Whether the machine has an address of its own on the card. When DHCP takes that back, the shared one stays on
- * the card, but no answer finds its way to the LAN.
+ * Whether the interface has a primary address besides the shared one. When a DHCP lease is lost, the shared address
+ * stays on the interface, but replies no longer have a route to the LAN.
  */
 const isInNetwork = (card: string, shared: string): boolean =>
   (networkInterfaces()[card] ?? []).some(

@@ -1,4 +1,4 @@
-/** What this machine claims in its record. Others only check its form. */
+/** Builds the self-description in this machine's node record. Peers validate only its format, not its truth. */
 import { availableParallelism, hostname, totalmem } from 'node:os'
 import type { Claim } from '../../../core/base/record.ts'
 import type { Settings } from '../../../core/base/settings.ts'
@@ -16,7 +16,7 @@ export function machineClaim(identity: Identity, settings: Settings): Claim {
   }
 }
 
-/** As a DNS label. The core makes it unique. */
+/** Converts a host name to a DNS label for use as the node name. The core makes the name unique. */
 export function nodeName(host: string): string {
   const label = host
     .split('.')[0]

@@ -1,9 +1,9 @@
 /**
- * The cryptography behind the core's port, by OpenSSL.
+ * Implements the core's Crypto interface with OpenSSL.
  *
- * Sealed bytes, version 1: ephemeral public key (32) ‖ ChaCha20-Poly1305 ciphertext with tag (16). Key and
- * nonce are HKDF-SHA-256 of the shared secret, salted with both public keys; the context is authenticated,
- * too. The ephemeral key makes each key single-use.
+ * A sealed message (version 1) is: ephemeral public key (32) ‖ ChaCha20-Poly1305 ciphertext ‖ tag (16). The key and
+ * nonce come from HKDF-SHA-256 of the shared secret, salted with both public keys. The context is authenticated as
+ * associated data. The ephemeral key ensures that each encryption key is used only once.
  */
 import {
   createCipheriv,
@@ -28,15 +28,15 @@ export function createCrypto(identity: Identity): Crypto {
   const signingKey = signingKeyOf(identity)
   const { publicKey: ownSealKey } = identity.sealKey
   const openingKey = x25519PrivateKey(identity.sealKey.privateKey.reveal())
-  const keyOf = rememberedKeys()
+  const keyOf = publicKeyCache()
 
   return {
-    hash: (said) => digest(hash('sha256', bytesOf(said), 'hex')),
-    sign: (said) => sign(null, bytesOf(said), signingKey),
-    verify(signer, said, signature) {
+    hash: (data) => digest(hash('sha256', bytesOf(data), 'hex')),
+    sign: (data) => sign(null, bytesOf(data), signingKey),
+    verify(signer, data, signature) {
       if (signature.length !== SIGNATURE_LENGTH) return false
       const key = keyOf(signer)
-      return key !== null && verify(null, bytesOf(said), key, signature)
+      return key !== null && verify(null, bytesOf(data), key, signature)
     },
     seal: (sealKey, context, plaintext, entropy) => seal(sealKey, context, plaintext, entropy),
     open: (context, sealed) => open(openingKey, ownSealKey, context, sealed),
@@ -50,10 +50,10 @@ const SIGNATURE_LENGTH = 64
 const KEY_LENGTH = 32
 const NONCE_LENGTH = 12
 const TAG_LENGTH = 16
-/** Enough for all nodes of one network. */
+/** The size of the public key cache, which is enough for all nodes of one network. */
 const KEYS_MAX = 2_048
 
-function rememberedKeys(): (id: NodeId) => KeyObject | null {
+function publicKeyCache(): (id: NodeId) => KeyObject | null {
   const keys = new Map<NodeId, KeyObject>()
   return (id) => {
     const known = keys.get(id)
@@ -72,8 +72,8 @@ function rememberedKeys(): (id: NodeId) => KeyObject | null {
 }
 
 /**
- * A liar's key may have no shared secret: not 32 bytes, or a point of small order. Then the result is empty,
- * which nobody can open.
+ * Encrypts to a recipient's public key. A malicious peer's key may be invalid (not 32 bytes, or a point of small
+ * order). The result is then empty and cannot be decrypted.
  */
 function seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entropy: Uint8Array): Uint8Array {
   if (entropy.length !== KEY_LENGTH) throw new RangeError(`entropy is 32 bytes, not ${entropy.length}`)
@@ -137,19 +137,16 @@ const x25519Key = (raw: Uint8Array): KeyObject =>
 const rawPublicKey = (key: KeyObject): Uint8Array =>
   Buffer.from(String(createPublicKey(key).export({ format: 'jwk' }).x), 'base64url')
 
-/** `raw` is libp2p's: seed and public key, 64 bytes. */
+/** Imports a raw libp2p Ed25519 key, whose 64 bytes are the seed followed by the public key. */
 const ed25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('70', raw.subarray(0, KEY_LENGTH))
 
 const x25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('6e', raw)
 
-/**
- * By OpenSSL: in JavaScript, the first one of a process takes 20 ms of CPU. `raw` is any 32 bytes (RFC 7748
- * §5).
- */
+/** Derives the public key from any 32 bytes (RFC 7748 §5). Uses OpenSSL, as JavaScript takes 20 ms on first use. */
 export const x25519PublicKey = (raw: Uint8Array): Uint8Array =>
   new Uint8Array(rawPublicKey(x25519PrivateKey(raw)))
 
-/** RFC 8410: the bare private key, in the envelope that OpenSSL wants. `curve` ends the OID 1.3.101.x. */
+/** Wraps a raw private key in PKCS #8 for OpenSSL (RFC 8410). `curve` is the last byte of the OID 1.3.101.x. */
 const pkcs8 = (curve: '6e' | '70', raw: Uint8Array): KeyObject =>
   createPrivateKey({
     key: Buffer.concat([Buffer.from(`302e020100300506032b65${curve}04220420`, 'hex'), raw]),

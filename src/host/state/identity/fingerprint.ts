@@ -1,8 +1,7 @@
 /**
- * Tells this machine from one with a copy of its disk: by the DMI product UUID, else by the machine ID, which
- * is copied too. Further signs are its parts (src/core/membership/hardware-ids.ts).
- *
- * UUIDs that vendors write into every board do not count: no check is better than a wrong one.
+ * Distinguishes this machine from one with a copy of its disk. The fingerprint is the DMI product UUID, or else the
+ * machine ID, which a disk copy duplicates. Component serial numbers add evidence (core/membership/hardware-ids.ts).
+ * Vendors' placeholder UUIDs are ignored, because skipping the check is better than a wrong result.
  */
 
 import { hash } from 'node:crypto'
@@ -15,10 +14,10 @@ const BOOT_FILE = 'proc/sys/kernel/random/boot_id'
 const DMI_FILE = 'sys/class/dmi/id/product_uuid'
 const MACHINE_ID_FILES = ['etc/machine-id', 'var/lib/dbus/machine-id']
 
-/** For boards without DMI, such as a Raspberry Pi. */
+/** The serial number files of boards without DMI, such as a Raspberry Pi. */
 const BOARD_FILES = ['sys/firmware/devicetree/base/serial-number', 'proc/device-tree/serial-number']
 
-/** AMI's and Intel's samples, and what people fill in. */
+/** Placeholder UUIDs that many boards share: the AMI and Intel sample values, and common filler patterns. */
 const VENDOR_DEFAULTS: ReadonlySet<string> = new Set([
   '03000200-0400-0500-0006-000700080009',
   '00020003-0004-0005-0006-000700080009',
@@ -46,14 +45,19 @@ export function machineSigns(root = '/'): HardwareIds {
   const board = boards.find((id) => id != null && isSerial(id))
   return {
     board: board == null ? null : fingerprintOf('board', board),
-    networks: signsIn(root, 'sys/class/net', ['address'], (name) =>
+    networks: hardwareIdsIn(root, 'sys/class/net', ['address'], (name) =>
       existsSync(join(root, 'sys/class/net', name, 'device')),
     ),
-    disks: signsIn(root, 'sys/block', ['device/serial', 'device/cid', 'device/wwid', 'serial'], () => true),
+    disks: hardwareIdsIn(
+      root,
+      'sys/block',
+      ['device/serial', 'device/cid', 'device/wwid', 'serial'],
+      () => true,
+    ),
   }
 }
 
-function signsIn(
+function hardwareIdsIn(
   root: string,
   directory: string,
   files: readonly string[],
@@ -86,7 +90,7 @@ export const bootId = (root = '/'): string | null => {
 const fingerprintOf = (source: string, id: string): Digest =>
   digest(hash('sha256', `muster fingerprint ${source} ${id}`, 'hex'))
 
-/** One digit over and over is no ID either. */
+/** Whether an ID is a placeholder: a known vendor default or a single repeated digit. */
 const isDefault = (id: string): boolean =>
   VENDOR_DEFAULTS.has(id) || new Set(id.replaceAll(/[-:]/g, '')).size === 1
 

@@ -1,6 +1,6 @@
 /**
- * A node's identity: three keys, generated on the first start. Never silently replaced: the node would be a
- * stranger with the old node's disk.
+ * Loads a node's three key pairs, or generates them on the first start. They are never replaced automatically, because
+ * a new identity would then run with the old node's data.
  */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
@@ -26,9 +26,9 @@ export interface KeyPair {
 export interface Identity {
   readonly id: NodeId
   readonly privateKeyProtobuf: Secret<Uint8Array>
-  /** X25519: others seal secrets to it. */
+  /** The X25519 key pair to which other nodes encrypt secrets. */
   readonly sealKey: KeyPair
-  /** X25519, the private key clamped as by `wg genkey`. */
+  /** The X25519 key pair for WireGuard. The private key is clamped as by `wg genkey`. */
   readonly wireguard: KeyPair
 }
 
@@ -42,7 +42,7 @@ const documentSchema = z.strictObject({
 })
 type IdentityDocument = z.infer<typeof documentSchema>
 
-/** Creates one only if nothing was ever saved there. A damaged file is left as it is. */
+/** Loads the identity, and creates one only if the node has no saved state. A damaged file is left untouched. */
 export async function loadOrCreateIdentity(
   store: Pick<StateStore<unknown>, 'directory' | 'load'>,
 ): Promise<Identity> {
@@ -90,7 +90,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
     if (privateKeyFromProtobuf(document.ed25519).type !== 'Ed25519') throw new Error('another type of key')
     return document
   } catch (error) {
-    // Parser errors may quote the bytes, which are secret.
+    // Keep only the error's name, because a parser's message may quote the secret key bytes.
     throw damagedIdentity(path, 'its checksum is right, but muster does not write such content', {
       cause: nameOf(error),
     })

@@ -4,7 +4,7 @@ import { publicKeyFromRaw } from '@libp2p/crypto/keys'
 import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
 
-/** An Ed25519 key's ID has 52 characters, and decoding takes quadratic time. */
+/** The length of an Ed25519 peer ID. Longer input is rejected early, because base58 decoding takes quadratic time. */
 const TEXT_MAX = 52
 
 export function peerIdOf(key: KeyObject): NodeId | null {
@@ -13,7 +13,7 @@ export function peerIdOf(key: KeyObject): NodeId | null {
   return nodeId(peerIdFromPublicKey(publicKeyFromRaw(Buffer.from(x, 'base64url'))).toString())
 }
 
-/** Null also for a non-canonical spelling. */
+/** Extracts the public key from a peer ID. Returns null unless the ID is a canonically encoded Ed25519 ID. */
 export function publicKeyOf(id: NodeId): KeyObject | null {
   if (id.length > TEXT_MAX) return null
   try {

@@ -1,8 +1,8 @@
-/** WireGuard's keys: X25519 (RFC 7748). */
+/** Derives and formats WireGuard's X25519 keys (RFC 7748). */
 import { x25519PublicKey } from './crypto.ts'
 
 export interface WireguardKeys {
-  /** 32 bytes, clamped as by `wg genkey`. Secret. */
+  /** The secret 32-byte key, clamped as by `wg genkey`. */
   readonly privateKey: Uint8Array
   readonly publicKey: Uint8Array
 }
@@ -17,7 +17,7 @@ export function wireguardKeys(random: Uint8Array): WireguardKeys {
 
 export const wireguardPublicKey = (privateKey: Uint8Array): Uint8Array => x25519PublicKey(privateKey)
 
-/** As `wg` reads and prints it. */
+/** Encodes a key in base64, the format that `wg` reads and prints. */
 export function keyText(key: Uint8Array): string {
   return Buffer.from(key).toString('base64')
 }

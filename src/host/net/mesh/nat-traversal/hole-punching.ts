@@ -1,16 +1,16 @@
 /**
- * UDP hole punching between two machines that use a tunnel (mesh/peer-path.ts chooses between the two). In its
- * turn, each has WireGuard send to all addresses of the other, which opens its own NAT, and then use the tunnel
- * again. The tunnel holds back what arrives, so a changed WireGuard endpoint (roaming) shows that a packet came
- * directly. The path is direct once both have heard each other:
+ * Performs UDP hole punching between two machines that are connected by a tunnel. The machines take turns. Each makes
+ * WireGuard send to all addresses of the other, which opens its own NAT, and then switches back to the tunnel. The
+ * tunnel buffers incoming datagrams meanwhile, so a changed WireGuard endpoint (roaming) proves that a packet arrived
+ * directly. The path is direct once both sides have received such a packet:
  *
- *     a: turn 1                        "begin"
+ *     a: turn 1                           "begin"
  *     b: turn 2, sends to a's addresses   lost: a's NAT is closed
  *     a: turn 3, sends to b's addresses   arrives: b's NAT was opened in turn 2
  *     b: turn 4, answers, "I heard you"   arrives
  *     a: over, the path is direct
  *
- * Otherwise only packets sent during the turns are lost.
+ * A failed attempt loses only the packets that were sent during the turns.
  */
 
 import { SerialQueue } from '../../../base/serial-queue.ts'
@@ -23,11 +23,11 @@ import {
 } from '../mesh-timing.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
-/** The last may first tell a machine that it was heard. */
+/** The maximum number of turns in one hole punching attempt, including a last one that only acknowledges a probe. */
 const TURNS_MAX = 6
 
 export interface EndpointControl {
-  /** Sends a packet to each endpoint, then sets `back`. */
+  /** Sends a packet to each endpoint, then restores the peer's endpoint to `back`. */
   probe(endpoints: readonly string[], back: string): Promise<void>
   answer(): Promise<void>
   endpoint(): Promise<string | null>
@@ -36,10 +36,10 @@ export interface EndpointControl {
 export interface PunchingTunnel {
   readonly endpoint: string
   readonly isOpen: boolean
-  send(word: TunnelMessage): void
-  /** Holds back what arrives, until {@link release}. */
+  send(message: TunnelMessage): void
+  /** Buffers incoming datagrams until {@link release} is called. */
   hold(): void
-  release(isWanted: boolean): void
+  release(deliver: boolean): void
 }
 
 export interface PunchingResult {
@@ -48,7 +48,7 @@ export interface PunchingResult {
 }
 
 export class HolePunching {
-  readonly #line: PunchingTunnel
+  readonly #tunnel: PunchingTunnel
   readonly #wireguard: EndpointControl
   readonly #candidates: () => readonly string[]
   readonly #onOver: (found: PunchingResult) => void
@@ -57,17 +57,17 @@ export class HolePunching {
   #heard = false
   readonly #queue = new SerialQueue()
   #steps = 0
-  /** Infinity once the other side has ended. */
+  /** The number of the last turn received from the peer, or Infinity once the peer has ended the attempt. */
   #lastTurn = 0
   #begunAt = Number.NEGATIVE_INFINITY
 
   constructor(
-    line: PunchingTunnel,
+    tunnel: PunchingTunnel,
     wireguard: EndpointControl,
     candidates: () => readonly string[],
     onOver: (found: PunchingResult) => void,
   ) {
-    this.#line = line
+    this.#tunnel = tunnel
     this.#wireguard = wireguard
     this.#candidates = candidates
     this.#onOver = onOver
@@ -77,29 +77,29 @@ export class HolePunching {
     return this.#timer !== null && !this.#isSettling
   }
 
-  /** Only for the smaller ID, so that not both begin. */
+  /** Starts a hole punching attempt. Only the machine with the smaller ID calls this, to avoid collisions. */
   begin(): void {
     if (this.isUnderWay || !this.#mayBegin(PUNCH_APART_MS)) return
     this.#wait()
-    this.#then(async () => {
-      await this.#wireguard.probe([], this.#line.endpoint)
+    this.#enqueue(async () => {
+      await this.#wireguard.probe([], this.#tunnel.endpoint)
       this.#handOver(1, false)
     })
   }
 
-  /** Takes each turn once, so the other side cannot cause endless steps. */
-  take(word: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
-    const turn = word.kind === 'turn' ? word.turn : Number.POSITIVE_INFINITY
-    // Half, as this message may have travelled faster.
+  /** Handles a hole punching message. Repeated turns are ignored, so the peer cannot cause unbounded work. */
+  take(message: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
+    const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
+    // Require only half the minimum interval, because this message may have travelled faster than the previous one.
     const isTimely =
       turn === 1 ? this.#mayBegin(PUNCH_APART_MS / 2) : this.isUnderWay && turn > this.#lastTurn
     if (!isTimely) return
     this.#lastTurn = turn
-    if (word.kind === 'turn') {
+    if (message.kind === 'turn') {
       this.#wait()
-      this.#then(() => this.#turn(word.turn, word.heard))
+      this.#enqueue(() => this.#turn(message.turn, message.heard))
     } else {
-      this.#then(() => this.#end(word.direct))
+      this.#enqueue(() => this.#end(message.direct))
     }
   }
 
@@ -108,41 +108,43 @@ export class HolePunching {
     this.#timer = null
     this.#isSettling = false
     this.#heard = false
-    this.#line.release(false)
+    this.#tunnel.release(false)
   }
 
-  #mayBegin(apartMs: number): boolean {
+  #mayBegin(intervalMs: number): boolean {
     const now = performance.now()
-    if (this.#steps > 0 || now - this.#begunAt < apartMs) return false
+    if (this.#steps > 0 || now - this.#begunAt < intervalMs) return false
     this.#begunAt = now
     this.#lastTurn = 0
     return true
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // WireGuard may still send to an earlier address.
-    const hears = turn > 1 && (await this.#hears(wasHeard ? PUNCH_LISTENS : 1))
+    // Skip the check in turn 1, when WireGuard's endpoint may still be an old direct address.
+    const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard
     if ((hears && wasHeard) || turn >= TURNS_MAX) {
       const direct = hears && wasHeard
-      this.#line.send({ kind: 'over', direct })
+      this.#tunnel.send({ kind: 'over', direct })
       return await this.#end(direct)
     }
-    await (hears ? this.#wireguard.answer() : this.#wireguard.probe(this.#candidates(), this.#line.endpoint))
+    await (hears
+      ? this.#wireguard.answer()
+      : this.#wireguard.probe(this.#candidates(), this.#tunnel.endpoint))
     this.#handOver(turn + 1, hears)
   }
 
-  /** The other side gets the whole time of a turn, however long this one took. */
+  /** Passes the turn to the peer, and restarts the timeout so that the peer gets the full time. */
   #handOver(turn: number, heard: boolean): void {
     if (!this.isUnderWay) return
     this.#wait()
-    this.#line.send({ kind: 'turn', turn, heard })
+    this.#tunnel.send({ kind: 'turn', turn, heard })
   }
 
-  async #hears(times: number): Promise<boolean> {
+  async #receivedDirectly(times: number): Promise<boolean> {
     for (let i = 1; ; i++) {
-      if ((await this.#wireguard.endpoint()) !== this.#line.endpoint) return true
+      if ((await this.#wireguard.endpoint()) !== this.#tunnel.endpoint) return true
       if (i >= times) return false
       await new Promise((resolve) => setTimeout(resolve, PUNCH_LISTEN_MS))
     }
@@ -154,26 +156,26 @@ export class HolePunching {
     const heard = this.#heard
     this.#heard = false
     if (direct) {
-      // What is still in the tunnel would lead WireGuard back.
+      // Discard datagrams still in the tunnel, because they would make WireGuard roam back to the tunnel.
       this.#isSettling = true
       this.#timer = setTimeout(() => this.stop(), PUNCH_SETTLE_MS)
     } else {
-      if (this.#line.isOpen) await this.#wireguard.probe([], this.#line.endpoint)
+      if (this.#tunnel.isOpen) await this.#wireguard.probe([], this.#tunnel.endpoint)
       this.#timer = null
-      this.#line.release(true)
+      this.#tunnel.release(true)
     }
     this.#onOver({ direct, heard })
   }
 
   #wait(): void {
-    this.#line.hold()
+    this.#tunnel.hold()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#then(() => this.#end(false)), PUNCH_TURN_MS)
+    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_TURN_MS)
   }
 
-  #then(step: () => Promise<void>): void {
-    // The mesh reports a failing tool.
+  #enqueue(step: () => Promise<void>): void {
+    // A failed step only ends this attempt. The mesh reconciler reports failures of `wg`.
     this.#steps += 1
     void this.#queue.run(async () => {
       try {

@@ -1,7 +1,4 @@
-/**
- * Removes the nftables rules that a killed daemon of b34da5e0 left on this machine. They would steal packets
- * until the next reboot.
- */
+/** Removes nftables rules left by a killed daemon of version b34da5e0, which would divert packets until a reboot. */
 
 import { runProgram } from '../../../base/run-program.ts'
 import { toolEnvironment } from '../network-tools.ts'

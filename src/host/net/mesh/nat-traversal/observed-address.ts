@@ -24,13 +24,13 @@ import {
 import { Observers } from './observers.ts'
 
 const ROUND_MS = 3_000
-/** Every member tries them, so after the first answers they change at most every five minutes. */
+/** Limits changes of the advertised public endpoints to one in five minutes, because every member tries them. */
 const CHANGES_PER_SECOND = 1 / 300
 const CHANGES_AT_ONCE = 3
-/** Many may ask at once, and each look runs `wg`. */
-const LOOK_MS = 1_000
-/** If the peer was missing: a machine asks as soon as it has a path. */
-const LOOK_SOON_MS = 200
+/** How long peers' observed endpoints are cached. Many peers may ask at once, and each refresh runs `wg`. */
+const CACHE_MS = 1_000
+/** The shorter cache lifetime if the requesting peer is not in the cache, because its path may be very new. */
+const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200
 
 const nat = z.enum(['steady', 'symmetric']).nullable().catch(null)
@@ -52,11 +52,11 @@ const OBSERVED_ADDRESS: RequestType<z.infer<typeof questionSchema>, z.infer<type
 export interface ObservedAddressWatch {
   moved(addresses: readonly Multiaddr[]): void
   seenAt(ip: string): void
-  /** By the rendezvous' peer ID: the `ip:port` that it sees. */
+  /** Records the `ip:port` at which each rendezvous server, keyed by peer ID, sees this machine. */
   sighted(seen: ReadonlyMap<string, string>): void
   join(network: Pick<Network, 'streams' | 'connected' | 'dialledAt'>): Promise<void>
   isAt(ip: string): boolean
-  /** Null is this machine. */
+  /** Returns the NAT type of a peer, or of this machine if `peer` is null. */
   natOf(peer: NodeId | null): NatType | null
   stop(): void
 }
@@ -73,16 +73,16 @@ export function watchObservedAddress(
   let outside = NO_PUBLIC_ENDPOINTS
   const observers = new Observers()
   let addresses: readonly Multiaddr[] = []
-  /** Former own endpoints, and until when peers may report them. */
-  const left = new Map<string, number>()
+  /** Maps this machine's former endpoints to the time until which peers may still report them. */
+  const former = new Map<string, number>()
   let seenIp: string | null = null
-  const tell = (): void => onAddresses(addressesEvent(addresses, meshPort, outside.endpoints))
-  let looked = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
+  const announce = (): void => onAddresses(addressesEvent(addresses, meshPort, outside.endpoints))
+  let cached = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
   const endpointSeenOf = async (peer: NodeId): Promise<string | undefined> => {
-    const ageMs = performance.now() - looked.at
-    if (ageMs > LOOK_MS || (ageMs > LOOK_SOON_MS && !(await looked.seen).has(peer)))
-      looked = { at: performance.now(), seen: mesh.endpoints() }
-    return (await looked.seen).get(peer)
+    const ageMs = performance.now() - cached.at
+    if (ageMs > CACHE_MS || (ageMs > CACHE_MISS_MS && !(await cached.seen).has(peer)))
+      cached = { at: performance.now(), seen: mesh.endpoints() }
+    return (await cached.seen).get(peer)
   }
 
   const observationOf = async (
@@ -92,22 +92,22 @@ export function watchObservedAddress(
   ): Promise<z.infer<typeof answerSchema>> => {
     nats.set(from, theirs)
     const endpoint = await endpointSeenOf(from)
-    const isTold = endpoint !== undefined && parseEndpoint(endpoint, null) !== null
+    const isValid = endpoint !== undefined && parseEndpoint(endpoint, null) !== null
     const address = dialledAt(from)
     const dialled = address === null ? null : ipOf(address)
-    return { nat: outside.nat, endpoint: isTold ? endpoint : null, dialled }
+    return { nat: outside.nat, endpoint: isValid ? endpoint : null, dialled }
   }
 
   const askPeer = async (peer: NodeId, { streams }: Pick<Network, 'streams'>): Promise<ObservedEndpoint> => {
-    const said = await sendRequest(
+    const response = await sendRequest(
       viaPeer(streams, peer),
       OBSERVED_ADDRESS,
       { nat: outside.nat },
       ending.signal,
     )
-    nats.set(peer, said.nat)
-    const endpoint = said.endpoint === null ? null : parseEndpoint(said.endpoint, null)
-    return { endpoint, dialled: said.dialled }
+    nats.set(peer, response.nat)
+    const endpoint = response.endpoint === null ? null : parseEndpoint(response.endpoint, null)
+    return { endpoint, dialled: response.dialled }
   }
 
   const askSome = async (peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> => {
@@ -119,18 +119,18 @@ export function watchObservedAddress(
       if (observation !== null) observations.add(peer, observation, now)
       if (observation?.endpoint != null) observers.saw(peer)
     }
-    conclude(now)
+    updateEndpoints(now)
   }
 
-  const conclude = (now: number): void => {
-    for (const [endpoint, until] of left) if (now >= until) left.delete(endpoint)
-    const own = new Set([...endpointsAt(addresses, meshPort), ...left.keys()])
+  const updateEndpoints = (now: number): void => {
+    for (const [endpoint, until] of former) if (now >= until) former.delete(endpoint)
+    const own = new Set([...endpointsAt(addresses, meshPort), ...former.keys()])
     const { endpoints, nat } = publicEndpoints(observations.all(now), own, meshPort, seenIp)
     const isNew = endpoints.join() !== outside.endpoints.join() && changes.take(1, now)
     outside = { endpoints: isNew ? endpoints : outside.endpoints, nat }
     if (!isNew) return
     observers.restart()
-    tell()
+    announce()
   }
 
   const direct = (): ReadonlySet<NodeId> =>
@@ -145,13 +145,13 @@ export function watchObservedAddress(
         await coalescedSleep(FIRST_PATH_MS, ending.signal)
   }
 
-  const live = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
+  const run = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     let lastPeers = ''
     while (!ending.signal.aborted) {
       const peers = network.connected()
       for (const peer of nats.keys()) if (!peers.includes(peer)) nats.delete(peer)
       const now = peers.toSorted().join()
-      // Peers come and go in a large cluster, which says nothing about the router.
+      // Restart only if there are no observations. Peer churn in a large cluster does not mean that the NAT changed.
       if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
       lastPeers = now
       const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
@@ -163,29 +163,30 @@ export function watchObservedAddress(
 
   return {
     moved: (own) => {
-      // Peers still send to the former address, and report it. If it were announced, a site whose subnet
-      // changes would have no mesh for three minutes.
-      for (const endpoint of endpointsAt(addresses, meshPort)) left.set(endpoint, performance.now() + KEPT_MS)
-      for (const endpoint of endpointsAt(own, meshPort)) left.delete(endpoint)
+      // Peers keep reporting the former address for a while. Advertising it as a public endpoint would leave a site
+      // without a mesh for three minutes after a subnet change.
+      for (const endpoint of endpointsAt(addresses, meshPort))
+        former.set(endpoint, performance.now() + KEPT_MS)
+      for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)
       addresses = own
       observers.restart()
-      tell()
+      announce()
     },
     seenAt: (ip) => {
       seenIp = ip
-      conclude(performance.now())
+      updateEndpoints(performance.now())
     },
     sighted: (seen) => {
       const now = performance.now()
-      for (const [witness, endpoint] of seen)
-        observations.add(witness, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
-      conclude(now)
+      for (const [observer, endpoint] of seen)
+        observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
+      updateEndpoints(now)
     },
     async join(network) {
       await network.streams.handle(OBSERVED_ADDRESS.protocol, OBSERVED_ADDRESS.streamsMax, (from, stream) => {
         void respond(stream, OBSERVED_ADDRESS, ({ nat: theirs }) => observationOf(from, theirs, network))
       })
-      void live(network)
+      void run(network)
     },
     isAt: (ip) => outside.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip),
     natOf: (peer) => (peer === null ? outside.nat : (nats.get(peer) ?? null)),

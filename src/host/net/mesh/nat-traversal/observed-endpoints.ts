@@ -1,38 +1,38 @@
-/** Derives this machine's public endpoints and NAT type from where peers see its WireGuard. Pure. */
+/** Derives this machine's public endpoints and NAT type from the source addresses that peers observe. */
 import { isIPv6 } from 'node:net'
 
-/** By one member or rendezvous. */
+/** This machine's address as observed by one member or rendezvous server. */
 export interface ObservedEndpoint {
-  /** Where packets come from; null if none do. */
+  /** The source endpoint of this machine's WireGuard packets, or null if the observer received none. */
   readonly endpoint: string | null
-  /** Where that member could dial this machine. */
+  /** The IP address at which the observer successfully dialled this machine. */
   readonly dialled: string | null
 }
 
-/** steady: the same port for every peer. symmetric: another one for each. */
+/** A `steady` NAT uses the same public port for every peer. A `symmetric` NAT uses a different port for each. */
 export type NatType = 'steady' | 'symmetric'
 
 export interface PublicEndpoints {
-  /** Beside the machine's own. */
+  /** The public endpoints, excluding those on this machine's own interfaces. */
   readonly endpoints: readonly string[]
-  /** Null without a router, or with too few observers. */
+  /** The NAT type, or null if there is no NAT or there are too few observations. */
   readonly nat: NatType | null
 }
 
 export const NO_PUBLIC_ENDPOINTS: PublicEndpoints = { endpoints: [], nat: null }
 const ENDPOINTS_MAX = 4
-/** Of hundreds of peers, a few are asked each minute. */
+/** How long an observation stays valid. It is long because only a few of hundreds of peers are asked at a time. */
 export const KEPT_MS = 2 * 60 * 60_000
 const KEPT_MAX = 512
 
-/** The latest from each peer: the few asked at a time may all be on one LAN. */
+/** Keeps every peer's latest observation, because the few peers asked in one round may all be on the same LAN. */
 export class ObservedEndpoints {
   readonly #endpoints = new LatestByObserver()
   readonly #dialled = new LatestByObserver()
 
-  add(witness: string, { endpoint, dialled }: ObservedEndpoint, now: number): void {
-    this.#endpoints.add(witness, endpoint, now)
-    this.#dialled.add(witness, dialled, now)
+  add(observer: string, { endpoint, dialled }: ObservedEndpoint, now: number): void {
+    this.#endpoints.add(observer, endpoint, now)
+    this.#dialled.add(observer, dialled, now)
   }
 
   all(now: number): ObservedEndpoint[] {
@@ -52,17 +52,17 @@ interface SeenAddress {
 class LatestByObserver {
   readonly #seen = new Map<string, SeenAddress>()
 
-  /** Seeing nothing retracts nothing: the packets may take another path. */
+  /** Records an observation. Null does not erase the previous one, because packets may be taking another path. */
   add(peer: string, place: string | null, now: number): void {
     if (place === null) return
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // Who saw the former one is outdated once two peers report a change, as one may lie. Of only two, one is
-    // enough: the other may be off, and would be believed for hours.
-    const isTold = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
+    // Drop observations of the former address once two peers report the change, because one peer could lie. If just one
+    // other peer saw that address, one report suffices: that peer may be off and would be trusted for hours.
+    const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
-    if (isTold || past.length === 1) for (const [other] of past) this.#seen.delete(other)
+    if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
     this.#seen.set(peer, { place, at: now, former })
     const [oldest] = this.#seen.keys()
     if (this.#seen.size > KEPT_MAX && oldest !== undefined) this.#seen.delete(oldest)
@@ -74,20 +74,24 @@ class LatestByObserver {
   }
 }
 
-/** @param seenIp where somebody outside the network sees this machine */
+/** Computes the public endpoints. `seenIp` is this machine's IP address as seen from outside the cluster. */
 export function publicEndpoints(
-  sightings: readonly ObservedEndpoint[],
+  observations: readonly ObservedEndpoint[],
   own: ReadonlySet<string>,
   meshPort: number,
   seenIp: string | null = null,
 ): PublicEndpoints {
-  const seen = sightings.flatMap(({ endpoint }) => (endpoint === null || own.has(endpoint) ? [] : [endpoint]))
+  const seen = observations.flatMap(({ endpoint }) =>
+    endpoint === null || own.has(endpoint) ? [] : [endpoint],
+  )
   const [byEndpoint, byIp] = [counted(seen), counted(seen.map(ipIn))]
-  // One liar, or one by another way, changes nothing.
+  // Require a majority per IP address, so that one peer that lies or uses another route has no effect.
   const steady = seen.filter((each) => 2 * (byEndpoint.get(each) ?? 0) > (byIp.get(ipIn(each)) ?? 0))
-  // Whoever forwards TCP's port likely forwards UDP's.
-  const opened = sightings.flatMap(({ dialled }) => (dialled === null ? [] : [endpointAt(dialled, meshPort)]))
-  // Most routers keep the source port.
+  // A router that forwards the libp2p TCP port probably forwards the WireGuard UDP port too.
+  const opened = observations.flatMap(({ dialled }) =>
+    dialled === null ? [] : [endpointAt(dialled, meshPort)],
+  )
+  // If only the public IP address is known, guess the port: most NATs preserve the source port.
   const guessed =
     seenIp === null || byIp.has(ipIn(endpointAt(seenIp, 0))) ? [] : [endpointAt(seenIp, meshPort)]
   const endpoints = new Set([...opened, ...steady, ...guessed])

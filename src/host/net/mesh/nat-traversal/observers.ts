@@ -1,22 +1,22 @@
-/** Chooses whom to ask where they see this machine: few, because each answer runs `wg` there. Pure. */
+/** Chooses the peers to ask for this machine's public endpoint. It picks few, as each must run `wg` to answer. */
 import type { NodeId } from '../../../../core/base/ids.ts'
 
-/** Two answers reveal a symmetric NAT; the rest is for peers that see nothing. */
+/** The number of peers asked per round. Two answers reveal a symmetric NAT, but some peers cannot answer. */
 const ASKED = 4
-/** For a minute after a change … */
+/** After an address change, peers are asked in every round for this many rounds (one minute). */
 const EAGER_ROUNDS = 20
-/** … then every five minutes, when only a router or provider changes something. */
+/** In steady state, peers are asked once in this many rounds (five minutes) to detect router or ISP changes. */
 const QUIET_ROUNDS = 100
-/** A peer with a direct path can tell, but its answer may be lost, or be from just before. */
+/** The maximum number of queries to a peer with a new direct path. Its first answers may be lost or stale. */
 const DIRECT_TRIES = 10
 
 export class Observers {
   #rounds = 0
   #questions = 0
   readonly #asked = new Map<NodeId, number>()
-  /** They have reported an endpoint since the last change. */
+  /** The peers that have reported this machine's endpoint since the last address change. */
   readonly #seeing = new Set<NodeId>()
-  /** Questions to each since its path is direct. */
+  /** The number of queries sent to each peer since its path became direct. */
   readonly #tries = new Map<NodeId, number>()
 
   restart(): void {
@@ -34,9 +34,9 @@ export class Observers {
   }
 
   /**
-   * @param hasRouter somebody sees a router before this machine. Without, one peer at a time notices a new
-   * one
-   * @param direct those to which the mesh has a direct path
+   * Returns the peers to ask in this round.
+   * @param hasRouter whether a NAT has been detected. If not, asking one peer at a time is enough to detect a new one
+   * @param direct the peers to which the mesh has a direct path
    */
   next(peers: readonly NodeId[], hasRouter: boolean, direct: ReadonlySet<NodeId>): readonly NodeId[] {
     for (const known of [this.#asked, this.#seeing])
@@ -52,7 +52,7 @@ export class Observers {
     return next
   }
 
-  /** The first direct path may come after the eager minute: the machine had to be approved, or was busy. */
+  /** Picks direct peers that have not reported yet. A path may come up late, for example after manual approval. */
   #late(direct: readonly NodeId[]): readonly NodeId[] {
     const triesOf = (peer: NodeId): number => this.#tries.get(peer) ?? 0
     const next = direct

@@ -1,6 +1,5 @@
 /**
- * The TCP tunnel to one peer, while needed. Either side opens its stream; lost ones are replaced, failures
- * retried with growing pauses:
+ * Manages the TCP tunnel to one peer. Either side may open the stream. Lost streams are reopened with backoff.
  *
  *     wanted ─▶ opening ─▶ open ◀─▶ lost ─▶ over
  */
@@ -13,7 +12,7 @@ import { TcpTunnel } from './tcp-tunnel.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
 export const TUNNEL_PROTOCOL = '/muster/path/1'
-/** One, and those being replaced. */
+/** Allows one active tunnel stream per connection, plus streams that are being replaced. */
 export const TUNNEL_STREAMS_MAX = 4
 
 export type TunnelNetwork = Pick<
@@ -24,10 +23,10 @@ export type TunnelNetwork = Pick<
 interface PeerTunnelPorts {
   readonly network: TunnelNetwork
   readonly wireguardPort: number
-  onWord(word: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
+  onWord(message: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
   onChange(): void
   onUdp(isOpen: boolean): void
-  /** Perhaps the two are not connected. */
+  /** Called when the stream could not be opened, possibly because there is no connection to the peer. */
   onFailed(): void
   count(counter: string): void
 }
@@ -41,7 +40,7 @@ export class PeerTunnel {
   #isOpening = false
   #failures = 0
   #retryAt = 0
-  /** A connection ends the pause. */
+  /** Whether the peer was disconnected at the last attempt. If so, a new connection cuts the backoff short. */
   #isUnconnected = false
   #openedAt = Number.NEGATIVE_INFINITY
 
@@ -50,9 +49,9 @@ export class PeerTunnel {
     this.#ports = ports
     this.#made = TcpTunnel.open({
       wireguardPort: ports.wireguardPort,
-      onWord: (word) => this.#hear(word),
+      onWord: (message) => this.#handleMessage(message),
       onLost: (wasUsed) => {
-        if (!wasUsed) this.#putOff()
+        if (!wasUsed) this.#backOff()
         ports.onChange()
       },
       onUdp: () => ports.onUdp(this.#tunnel?.isByUdp ?? false),
@@ -76,7 +75,7 @@ export class PeerTunnel {
     return this.#isOver ? null : this.#tunnel
   }
 
-  /** Starts what only one of the two may. */
+  /** Whether this machine has the smaller ID. That side starts hole punching and wins simultaneous opens. */
   get isLeading(): boolean {
     return this.#ports.network.id < this.#peer
   }
@@ -115,7 +114,7 @@ export class PeerTunnel {
     try {
       const tunnel = await this.#made
       const stream = await network.streams.open(this.#peer, TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, signal)
-      // Of two opened at once, both keep the smaller ID's.
+      // If both sides open a stream simultaneously, both keep the one from the machine with the smaller ID.
       if (this.#isOver || (tunnel.isOpen && !this.isLeading)) {
         stream.abort(new Error('there is another tunnel'))
         return
@@ -125,13 +124,13 @@ export class PeerTunnel {
     } catch {
       if (signal.aborted) network.suspect(this.#peer)
       if (!this.#isOver) onFailed()
-      this.#putOff()
+      this.#backOff()
     } finally {
       this.#isOpening = false
     }
   }
 
-  #putOff(): void {
+  #backOff(): void {
     this.#ports.count('mesh.relay.unopened')
     this.#retryAt =
       performance.now() + Math.min(TUNNEL_RETRY_MIN_MS * 2 ** this.#failures, TUNNEL_RETRY_MAX_MS)
@@ -141,17 +140,17 @@ export class PeerTunnel {
   #use(tunnel: TcpTunnel, stream: Stream): void {
     widenWindow(stream)
     tunnel.use(stream)
-    // The answer shows that the peer accepts.
+    // The reply to this ping confirms that the peer accepted the tunnel.
     tunnel.send({ kind: 'ping', token: 0 })
     tunnel.relayByUdp(() => this.#ports.network.relayTicket(this.#peer))
     this.#ports.onChange()
   }
 
-  #hear(word: TunnelMessage): void {
+  #handleMessage(message: TunnelMessage): void {
     this.#failures = 0
     this.#retryAt = 0
-    if (word.kind === 'ping') this.#tunnel?.send({ kind: 'pong', token: word.token })
-    else if (word.kind === 'udp') this.#tunnel?.wakeUdp()
-    else if (word.kind !== 'pong') this.#ports.onWord(word)
+    if (message.kind === 'ping') this.#tunnel?.send({ kind: 'pong', token: message.token })
+    else if (message.kind === 'udp') this.#tunnel?.wakeUdp()
+    else if (message.kind !== 'pong') this.#ports.onWord(message)
   }
 }

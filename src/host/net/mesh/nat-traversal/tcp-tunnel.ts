@@ -31,8 +31,8 @@ const LOOPBACK = '127.0.0.1'
 
 interface TcpTunnelPorts {
   readonly wireguardPort: number
-  onWord(word: TunnelMessage): void
-  /** And not replaced. A peer that refuses the tunnel ends it without a message. */
+  onWord(message: TunnelMessage): void
+  /** Called when the current stream closes. `wasUsed` is false if nothing arrived, as when the peer refused it. */
   onLost(wasUsed: boolean): void
   onUdp(): void
   count(counter: string): void
@@ -48,7 +48,7 @@ export class TcpTunnel {
   #queuedBytes = 0
   #flushedAt = Number.NEGATIVE_INFINITY
   #isFlushing = false
-  /** Null while {@link hold} is off. */
+  /** The incoming datagrams buffered by {@link hold}, or null when not buffering. */
   #held: Uint8Array[] | null = null
   #heldBytes = 0
   #usedAt = performance.now()
@@ -59,7 +59,7 @@ export class TcpTunnel {
     this.#ports = ports
     this.endpoint = `${LOOPBACK}:${socket.address().port}`
     socket.on('message', this.#toPeer)
-    // "Connection refused": the interface is just being made.
+    // The socket gets ECONNREFUSED while the WireGuard interface is still being created.
     socket.on('error', () => ports.count('mesh.relay.refused'))
   }
 
@@ -71,12 +71,12 @@ export class TcpTunnel {
     return this.#stream !== null
   }
 
-  /** A lost stream is soon replaced, so WireGuard may keep sending. */
+  /** Whether WireGuard may use the tunnel. This includes a grace period in which a lost stream is replaced. */
   isUsable(now: number): boolean {
     return this.isOpen || now - this.#lostAt < TUNNEL_GRACE_MS
   }
 
-  /** Messages do not count. */
+  /** Whether the tunnel has carried no WireGuard datagrams recently. Control messages do not count. */
   isIdle(now: number): boolean {
     return now - this.#usedAt > TUNNEL_IDLE_MS
   }
@@ -99,14 +99,14 @@ export class TcpTunnel {
       try {
         for (const frame of reader.read(data.subarray())) {
           isUsed = true
-          this.#take(frame)
+          this.#handleFrame(frame)
         }
       } catch (error) {
         stream.abort(error as Error)
       }
     })
-    // Last of the connection's streams, because a busy mesh would take all the room. By then it is also known
-    // whether this one's own window is open.
+    // Flush after the connection's other streams, so that busy mesh traffic cannot starve them. By then it is also
+    // known whether this stream's send window is open.
     stream.addEventListener('drain', () => queueMicrotask(() => queueMicrotask(this.#flush)))
     stream.addEventListener('remoteCloseWrite', () => stream.abort(new Error('the peer ended the stream')))
     stream.addEventListener('close', lost)
@@ -118,7 +118,7 @@ export class TcpTunnel {
     return this.#udp?.isOpen ?? false
   }
 
-  /** @param ticket null if there is no network to ask */
+  /** Starts relaying datagrams over UDP with tickets from `ticket`, or stops doing so if `ticket` is null. */
   relayByUdp(ticket: (() => Promise<RelayTicket | null>) | null): void {
     this.#udp?.close()
     this.#udp =
@@ -136,21 +136,21 @@ export class TcpTunnel {
     this.#udp?.wake()
   }
 
-  send(word: TunnelMessage): void {
-    this.#add(encodeTunnelMessage(word))
+  send(message: TunnelMessage): void {
+    this.#add(encodeTunnelMessage(message))
   }
 
-  /** Otherwise WireGuard would send to where the last datagram came from. */
+  /** Buffers incoming datagrams during hole punching, so that WireGuard does not roam back to the tunnel. */
   hold(): void {
     this.#held ??= []
   }
 
-  /** @param isWanted passes on what was held back */
-  release(isWanted: boolean): void {
+  /** Stops buffering. The buffered datagrams go to WireGuard if `deliver` is true, and are dropped otherwise. */
+  release(deliver: boolean): void {
     const held = this.#held ?? []
     this.#held = null
     this.#heldBytes = 0
-    if (isWanted) for (const datagram of held) this.#socket.send(datagram)
+    if (deliver) for (const datagram of held) this.#socket.send(datagram)
   }
 
   close(): void {
@@ -182,16 +182,16 @@ export class TcpTunnel {
       this.#isFlushing = false
       this.#flush()
     }
-    // Under load, several share a write.
-    const restMs = this.#flushedAt + PIECES_APART_MS - performance.now()
-    if (restMs > 0) setTimeout(flush, restMs)
+    // Under load, delay the flush so that several datagrams share one write.
+    const delayMs = this.#flushedAt + PIECES_APART_MS - performance.now()
+    if (delayMs > 0) setTimeout(flush, delayMs)
     else setImmediate(flush)
   }
 
   readonly #flush = (): void => {
     const stream = this.#stream
     this.#flushedAt = performance.now()
-    // A stream whose connection is closing is still `open`, but takes nothing.
+    // Check `writeStatus`: a stream on a closing connection is still `open` but rejects writes.
     while (this.#queue.length > 0 && stream?.writeStatus === 'writable' && !stream.writableNeedsDrain) {
       let bytes = 0
       const end = this.#queue.findIndex((frame) => {
@@ -203,17 +203,17 @@ export class TcpTunnel {
       try {
         stream.send(joinFrames(frames))
       } catch (error) {
-        // The connection has just closed. Uncaught, this would end the daemon.
+        // The connection has just closed. An uncaught error here would crash the daemon.
         stream.abort(error as Error)
         return
       }
     }
   }
 
-  #take(frame: Uint8Array): void {
+  #handleFrame(frame: Uint8Array): void {
     if (isTunnelMessage(frame)) {
-      const word = decodeTunnelMessage(frame)
-      if (word !== null) this.#ports.onWord(word)
+      const message = decodeTunnelMessage(frame)
+      if (message !== null) this.#ports.onWord(message)
       return
     }
     if (!isWireguardMessage(frame)) throw new RangeError('no message of WireGuard’s')
@@ -225,14 +225,14 @@ export class TcpTunnel {
     if (this.#held === null) {
       this.#socket.send(frame)
     } else if (this.#heldBytes + frame.length <= HELD_BYTES_MAX) {
-      // A view would keep the whole write in memory.
+      // Copy the frame, because a view would keep the whole received buffer in memory.
       this.#held.push(new Uint8Array(frame))
       this.#heldBytes += frame.length
     }
   }
 }
 
-/** Connected, so it exchanges datagrams with WireGuard's port only. */
+/** Opens a loopback UDP socket that is connected to WireGuard's port, so it ignores all other senders. */
 async function socketFor(wireguardPort: number): Promise<Socket> {
   const socket = createSocket({ type: 'udp4', recvBufferSize: RECEIVED_BYTES })
   try {

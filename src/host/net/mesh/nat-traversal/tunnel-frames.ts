@@ -1,16 +1,16 @@
 /**
- * A tunnel's stream: frames with a length of two bytes. WireGuard's datagrams begin with 1 to 4, muster's
- * messages with 0.
+ * Encodes and decodes the frames of a TCP tunnel, which have a two-byte length prefix. The first payload byte is 1 to 4
+ * for WireGuard datagrams and 0 for muster's control messages.
  */
 
 /** The largest UDP payload over IPv4. */
 const FRAME_MAX = 65_507
 const LENGTH_BYTES = 2
-/** A keepalive, WireGuard's smallest message. */
+/** The size of a keepalive, which is WireGuard's smallest message. */
 const DATAGRAM_MIN = 32
 
 export type TunnelMessage =
-  /** To the smaller ID: begin hole punching. */
+  /** Asks the machine with the smaller ID to start hole punching. */
   | { readonly kind: 'please' }
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
   | { readonly kind: 'over'; readonly direct: boolean }
@@ -25,23 +25,23 @@ const PING = 4
 const PONG = 5
 const UDP = 6
 
-export function encodeTunnelMessage(word: TunnelMessage): Uint8Array {
-  switch (word.kind) {
+export function encodeTunnelMessage(message: TunnelMessage): Uint8Array {
+  switch (message.kind) {
     case 'please':
       return Uint8Array.of(0, PLEASE)
     case 'turn':
-      return Uint8Array.of(0, TURN, word.turn, Number(word.heard))
+      return Uint8Array.of(0, TURN, message.turn, Number(message.heard))
     case 'over':
-      return Uint8Array.of(0, OVER, Number(word.direct))
+      return Uint8Array.of(0, OVER, Number(message.direct))
     case 'ping':
     case 'pong':
-      return Uint8Array.of(0, word.kind === 'ping' ? PING : PONG, word.token)
+      return Uint8Array.of(0, message.kind === 'ping' ? PING : PONG, message.token)
     case 'udp':
       return Uint8Array.of(0, UDP)
   }
 }
 
-/** Null for garbage, and later releases' messages. */
+/** Decodes a control message. Returns null for an unknown type, which may come from a newer release. */
 export function decodeTunnelMessage(frame: Uint8Array): TunnelMessage | null {
   const [, kind, first = 0, second = 0] = frame
   switch (kind) {
@@ -62,30 +62,30 @@ export function decodeTunnelMessage(frame: Uint8Array): TunnelMessage | null {
   }
 }
 
-/** Nothing else ever reaches WireGuard's port. */
+/** Whether a frame looks like a WireGuard message. Only such frames are forwarded to WireGuard's port. */
 export const isWireguardMessage = (frame: Uint8Array): boolean =>
   frame.length >= DATAGRAM_MIN && (frame[0] ?? 0) >= 1 && (frame[0] ?? 0) <= 4
 
 export const isTunnelMessage = (frame: Uint8Array): boolean => frame.length > 1 && frame[0] === 0
 
-/** Each write costs the same, whatever its size. */
+/** Encodes several frames into one buffer, because each stream write has a fixed cost. */
 export function joinFrames(frames: readonly Uint8Array[]): Uint8Array {
   const bytes = frames.reduce((sum, frame) => sum + LENGTH_BYTES + frame.length, 0)
-  const piece = Buffer.allocUnsafe(bytes)
+  const chunk = Buffer.allocUnsafe(bytes)
   let at = 0
   for (const frame of frames) {
-    piece.writeUInt16BE(frame.length, at)
-    piece.set(frame, at + LENGTH_BYTES)
+    chunk.writeUInt16BE(frame.length, at)
+    chunk.set(frame, at + LENGTH_BYTES)
     at += LENGTH_BYTES + frame.length
   }
-  return piece
+  return chunk
 }
 
 export class FrameReader {
   #rest: Buffer = Buffer.alloc(0)
 
-  read(piece: Uint8Array): Uint8Array[] {
-    const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
+  read(chunk: Uint8Array): Uint8Array[] {
+    const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength)
     const all = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes])
     const frames: Uint8Array[] = []
     let at = 0
@@ -97,7 +97,7 @@ export class FrameReader {
       frames.push(all.subarray(at + LENGTH_BYTES, end))
       at = end
     }
-    // A view would keep the whole piece in memory.
+    // Copy the incomplete frame, because a view would keep the whole chunk in memory.
     this.#rest = Buffer.from(all.subarray(at))
     return frames
   }

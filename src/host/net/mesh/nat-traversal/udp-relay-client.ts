@@ -1,7 +1,7 @@
 /**
- * One end of a UDP relay (udp-relay.ts), like a TURN client. It avoids TCP in TCP where routers let UDP out
- * to the machine that relays the tunnel's stream. The ends ping each other through it; without answers,
- * datagrams take the stream until UDP is retried.
+ * Implements the client of the UDP relay (udp-relay.ts), similar to a TURN client. It avoids TCP over TCP when the
+ * machine that relays the tunnel is also reachable by UDP. The two clients ping each other through the relay. If the
+ * pings fail, datagrams use the TCP stream until UDP is retried.
  */
 import { createSocket, type Socket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
@@ -25,9 +25,9 @@ import { pingKind, pingWith, pongTo, ticketIn } from './udp-relay-pings.ts'
 import type { RelayTicket } from './udp-relay-tickets.ts'
 
 interface UdpRelayClientPorts {
-  /** Null without a relay. Throws if it relays no UDP. */
+  /** Requests a relay ticket. Returns null if the connection is not relayed. Throws if the relay has no UDP. */
   ticket(): Promise<RelayTicket | null>
-  /** The other side should ping now, too. */
+  /** Called when an attempt starts, so that the peer can be told to start pinging too. */
   onTry(): void
   onChange(): void
   onDatagram(datagram: Uint8Array): void
@@ -38,13 +38,13 @@ export class UdpRelayClient {
   readonly #ports: UdpRelayClientPorts
   readonly #ending = new AbortController()
   #waking = new AbortController()
-  /** While the other end answers. */
+  /** The socket to the relay, or null while the peer does not answer pings. */
   #socket: Socket | null = null
   #isUsed = false
 
   constructor(ports: UdpRelayClientPorts) {
     this.#ports = ports
-    void this.#live()
+    void this.#run()
   }
 
   get isOpen(): boolean {
@@ -56,7 +56,7 @@ export class UdpRelayClient {
     this.#socket?.send(datagram)
   }
 
-  /** The other end has begun to ping. */
+  /** Cuts the retry backoff short because the peer has started pinging. */
   wake(): void {
     this.#waking.abort()
   }
@@ -66,57 +66,57 @@ export class UdpRelayClient {
     this.#waking.abort()
   }
 
-  async #live(): Promise<void> {
+  async #run(): Promise<void> {
     for (let failures = 0; !this.#ending.signal.aborted; failures += 1) {
       const openMs = await this.#try().catch(() => 0)
-      // The next connection may be relayed.
+      // The connection is not relayed now, but a later one may be, so keep checking.
       if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#ending.signal)
       if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
-      await this.#rest(UDP_RETRY_MIN_MS, this.#ending.signal)
+      await this.#sleep(UDP_RETRY_MIN_MS, this.#ending.signal)
       this.#waking = new AbortController()
       const more = Math.min(UDP_RETRY_MIN_MS * 2 ** failures, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
-      if (!this.#ending.signal.aborted) await this.#rest(more, this.#waking.signal)
+      if (!this.#ending.signal.aborted) await this.#sleep(more, this.#waking.signal)
     }
   }
 
-  async #rest(ms: number, signal: AbortSignal): Promise<void> {
+  async #sleep(ms: number, signal: AbortSignal): Promise<void> {
     await sleep(ms, null, { signal }).catch(() => undefined)
   }
 
-  /** @returns how long the relay answered; null if there is none */
+  /** Uses the UDP relay until it fails. Returns how many milliseconds it worked, or null if there is no relay. */
   async #try(): Promise<number | null> {
-    const place = await this.#ports.ticket()
-    if (place === null) return null
+    const relay = await this.#ports.ticket()
+    if (relay === null) return null
     if (this.#ending.signal.aborted) return 0
-    const socket = await connected(place)
+    const socket = await connectToRelay(relay)
     try {
-      return await this.#use(socket, place)
+      return await this.#use(socket, relay)
     } finally {
       this.#socket = null
       socket.close()
     }
   }
 
-  async #use(socket: Socket, place: RelayTicket): Promise<number> {
+  async #use(socket: Socket, relay: RelayTicket): Promise<number> {
     const { signal } = this.#ending
-    const ticket = ticketIn(pingWith(place.ticket))
+    const ticket = ticketIn(pingWith(relay.ticket))
     const seen = { openedAt: null as number | null, missed: 0 }
     socket.on('message', (datagram) => {
       if (signal.aborted) return
       if (isWireguardMessage(datagram)) return this.#ports.onDatagram(datagram)
-      const word = pingKind(datagram)
-      if (word === 'ping') socket.send(pongTo(datagram))
-      if (word !== 'pong' || ticketIn(datagram) !== ticket) return
+      const kind = pingKind(datagram)
+      if (kind === 'ping') socket.send(pongTo(datagram))
+      if (kind !== 'pong' || ticketIn(datagram) !== ticket) return
       seen.missed = 0
       if (seen.openedAt !== null) return
       seen.openedAt = performance.now()
       this.#socket = socket
       this.#ports.onChange()
     })
-    // The relay's daemon or the network is gone.
+    // A socket error usually means that the relay's daemon has stopped or the network is down.
     socket.on('error', (error) => {
       this.#ports.count('mesh.lane.unsent')
-      // The way's MTU is smaller; the kernel fragments the next ones.
+      // EMSGSIZE only reports a smaller path MTU. The kernel fragments subsequent datagrams.
       if (errorCode(error) === 'EMSGSIZE') return
       seen.missed = Number.POSITIVE_INFINITY
     })
@@ -129,9 +129,9 @@ export class UdpRelayClient {
         this.#isUsed = false
         pingedAt = now
         seen.missed += 1
-        socket.send(pingWith(place.ticket))
+        socket.send(pingWith(relay.ticket))
       }
-      await this.#rest(UDP_PING_MS, signal)
+      await this.#sleep(UDP_PING_MS, signal)
     }
     this.#socket = null
     if (seen.openedAt === null) return 0
@@ -140,13 +140,13 @@ export class UdpRelayClient {
   }
 }
 
-/** Connected, so it receives from the relay only. */
-async function connected({ host, port }: RelayTicket): Promise<Socket> {
+/** Opens a UDP socket that is connected to the relay, so it ignores all other senders. */
+async function connectToRelay({ host, port }: RelayTicket): Promise<Socket> {
   const { address, family } = await lookup(host)
   const socket = createSocket({ type: family === 6 ? 'udp6' : 'udp4', recvBufferSize: RECEIVED_BYTES })
   try {
     socket.connect(port, address)
-    // Throws what `error` says.
+    // `once` rejects if the socket emits an `error` event.
     await once(socket, 'connect')
     return socket
   } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * Pings through a UDP relay, beside WireGuard's messages, which begin with 1 to 4. They show the relay the
- * sender's ticket. Pongs are as long, so nobody can amplify.
+ * Encodes the pings that clients send through a UDP relay to present their ticket. Pings begin with byte 0, and
+ * WireGuard messages with 1 to 4. A pong is the same size as its ping, which prevents amplification attacks.
  */
 
 const PING = 1
@@ -23,11 +23,11 @@ export function pongTo(ping: Uint8Array): Buffer {
   return pong
 }
 
-/** Null for garbage, and later releases' messages. */
+/** Classifies a datagram as ping or pong. Returns null for anything else, including types from newer releases. */
 export function pingKind(datagram: Uint8Array): PingKind | null {
   if (datagram.length < HEAD_BYTES || datagram[0] !== 0) return null
   return datagram[1] === PING ? 'ping' : datagram[1] === PONG ? 'pong' : null
 }
 
-export const ticketIn = (word: Uint8Array): string =>
-  Buffer.from(word.subarray(2, HEAD_BYTES)).toString('hex')
+export const ticketIn = (datagram: Uint8Array): string =>
+  Buffer.from(datagram.subarray(2, HEAD_BYTES)).toString('hex')

@@ -1,6 +1,6 @@
 /**
- * The UDP relay's sockets, on TCP's port number. One per own address, because a reply must come from the
- * asked one (RFC 1122, 4.1.3.5): 0.0.0.0 would answer with the first, which the other end's router drops.
+ * Manages the UDP relay's sockets, which use the TCP listener's port number. Each local address gets a socket, because
+ * a reply must come from the address that the client sent to (RFC 1122, 4.1.3.5), or the client's NAT drops it.
  */
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
@@ -17,7 +17,7 @@ import type { UdpAddress, UdpRelay } from './udp-relay.ts'
 import { pingKind, ticketIn } from './udp-relay-pings.ts'
 
 export interface UdpRelaySockets {
-  /** Follows changed addresses. @returns the UDP port; null without a socket */
+  /** Updates the sockets to match the local addresses. Returns the UDP port, or null if no socket is open. */
   renew(): Promise<number | null>
   readonly problems: readonly HostProblem[]
   close(): void
@@ -31,7 +31,7 @@ interface UdpRelaySocketsOptions {
 }
 
 export async function openUdpRelaySockets(
-  places: readonly Multiaddr[],
+  listeners: readonly Multiaddr[],
   options: UdpRelaySocketsOptions,
 ): Promise<UdpRelaySockets> {
   const { interfaces = networkInterfaces } = options
@@ -53,23 +53,23 @@ export async function openUdpRelaySockets(
     }
   }
   const renew = async (): Promise<void> => {
-    const wanted = new Map(ownPlaces(places, interfaces()).map((place) => [textOf(place), place]))
+    const wanted = new Map(bindAddresses(listeners, interfaces()).map((local) => [textOf(local), local]))
     for (const [name, socket] of sockets) {
       if (wanted.has(name)) continue
       sockets.delete(name)
       socket.close()
     }
     const refused = new Set<number>()
-    for (const [name, place] of wanted) {
+    for (const [name, local] of wanted) {
       if (sockets.has(name)) continue
       try {
-        const socket = await open(place)
+        const socket = await open(local)
         if (isClosed) return void socket.close()
         sockets.set(name, socket)
         serve(socket, name, sockets, options)
       } catch (error) {
-        // Other faults, such as no IPv6, TCP reports.
-        if (errorCode(error) === 'EADDRINUSE') refused.add(place.port)
+        // The TCP listener already reports other errors, such as missing IPv6 support.
+        if (errorCode(error) === 'EADDRINUSE') refused.add(local.port)
       }
     }
     taken = [...refused]
@@ -94,14 +94,14 @@ export async function openUdpRelaySockets(
   }
 }
 
-/** Resolves `0.0.0.0` and `::`, without what no other machine can reach. */
-function ownPlaces(places: readonly Multiaddr[], interfaces: Interfaces): UdpAddress[] {
+/** Expands `0.0.0.0` and `::` to the local addresses, excluding pod interfaces and IPv6 link-local addresses. */
+function bindAddresses(listeners: readonly Multiaddr[], interfaces: Interfaces): UdpAddress[] {
   const all = Object.entries(interfaces)
     .flatMap(([name, list = []]) => (isPodInterface(name) ? [] : list))
     .map(({ address }) => address)
     .filter((address) => !(address.includes(':') && isLinkLocal(address)))
-  return places.flatMap((place) => {
-    const [address, port] = [ipOf(place), portOf(place)]
+  return listeners.flatMap((local) => {
+    const [address, port] = [ipOf(local), portOf(local)]
     if (address === null || port === null) return []
     const isAny = address === '0.0.0.0' || address === '::'
     const own = isAny ? all.filter((each) => each.includes(':') === address.includes(':')) : [address]
@@ -111,7 +111,7 @@ function ownPlaces(places: readonly Multiaddr[], interfaces: Interfaces): UdpAdd
 
 const textOf = ({ address, port }: UdpAddress): string => `${address} ${port}`
 
-/** With Node's own lookup, sending a datagram costs half as much again. */
+/** Creates a UDP socket that skips Node's address lookup, which would add 50% to the cost of each send. */
 const newSocket = (type: 'udp4' | 'udp6'): Socket =>
   createSocket({
     type,
@@ -126,15 +126,15 @@ function serve(
   sockets: ReadonlyMap<string, Socket>,
   { relay, count, onStray }: UdpRelaySocketsOptions,
 ): void {
-  // As if lost on its way.
+  // Treat a send error like packet loss: count it and continue.
   socket.on('error', () => count('network.lane.unsent'))
   socket.on('message', (datagram, { address, port }) => {
-    // Node throws when sending there.
+    // Ignore source port 0, because Node throws when sending to it.
     if (port === 0) return
     const now = performance.now()
-    const word = pingKind(datagram)
-    if (word === null && !isWireguardMessage(datagram)) return
-    if (word === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: name }, now)
+    const kind = pingKind(datagram)
+    if (kind === null && !isWireguardMessage(datagram)) return
+    if (kind === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: name }, now)
     const to = relay.onward({ address, port }, datagram.length, now)
     if (to === null) onStray?.(datagram, { address, port }, now)
     else sockets.get(to.socket)?.send(datagram, to.port, to.address)

@@ -1,4 +1,4 @@
-/** Tickets for the UDP relay (udp-relay.ts), given to each end of a relayed connection over its own one. */
+/** Issues and requests tickets for the UDP relay (udp-relay.ts), over each client's own connection to the relay. */
 import type { Connection, Stream } from '@libp2p/interface'
 import * as z from 'zod'
 import { relayRequest } from '../../p2p/relay/relay-requests.ts'
@@ -18,10 +18,7 @@ export interface RelayTicket {
   readonly ticket: Uint8Array
 }
 
-/**
- * @param port null without a UDP relay
- * @param issue takes the other end's name; null refuses
- */
+/** Answers a ticket request. `port` is null without a UDP relay. `issue` gets the other peer, and may return null. */
 export const issueTicket = (
   stream: Stream,
   port: number | null,
@@ -35,13 +32,13 @@ export async function requestTicket(name: string, through: Connection): Promise<
   const { port, ticket } = answerSchema.parse(
     JSON.parse(await sendRequest(viaConnection(through), TICKET_REQUEST, name)),
   )
-  return { ...placeOf(through, port), ticket: Buffer.from(ticket, 'hex') }
+  return { ...relayAddress(through, port), ticket: Buffer.from(ticket, 'hex') }
 }
 
-/** A router may forward another port, which who dialled the relay knows. */
-function placeOf({ direction, remoteAddr }: Connection, told: number): Omit<RelayTicket, 'ticket'> {
+/** Returns the relay's UDP address. Prefers the port that we dialled, as port forwarding may change the number. */
+function relayAddress({ direction, remoteAddr }: Connection, reported: number): Omit<RelayTicket, 'ticket'> {
   const [host, tcp] = remoteAddr.getComponents()
   if (host?.value === undefined) throw new Error('the relay has no address')
-  const port = direction === 'outbound' ? Number(tcp?.value) : told
+  const port = direction === 'outbound' ? Number(tcp?.value) : reported
   return { host: host.value, port }
 }

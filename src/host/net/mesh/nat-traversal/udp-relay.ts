@@ -1,15 +1,12 @@
-/**
- * Relays UDP datagrams for pairs of members, like TURN. A client is where its ticket last came from, which
- * nobody else has. Pure.
- */
+/** Routes UDP datagrams between pairs of members, like TURN. A client's address is the last source of its ticket. */
 import { randomBytes } from 'node:crypto'
 import { RELAYED_MAX, type RelayBudget, type RelayShare } from '../../p2p/relay/relay-budget.ts'
 import { TICKET_BYTES } from './udp-relay-pings.ts'
 
-const ENDS_MAX = 2 * RELAYED_MAX
-/** Without pings every {@link UDP_QUIET_MS}, the address may be another machine's. */
-const SILENT_MS = 60_000
-/** Many NATs drop a mapping after 30 s. */
+const CLIENTS_MAX = 2 * RELAYED_MAX
+/** A client expires after this long without a ping, because its address may then belong to another machine. */
+const CLIENT_TIMEOUT_MS = 60_000
+/** The ping interval of an idle relay client. Many NATs drop a mapping after 30 s. */
 export const UDP_QUIET_MS = 15_000
 
 export interface UdpAddress {
@@ -18,7 +15,7 @@ export interface UdpAddress {
 }
 
 export interface RelayClientAddress extends UdpAddress {
-  /** It accepts replies from this socket only. */
+  /** The name of the relay socket that the client sent to. The client accepts replies only from that socket. */
   readonly socket: string
 }
 
@@ -26,7 +23,7 @@ interface RelayClient {
   readonly owner: string
   readonly ticket: string
   readonly share: RelayShare
-  /** The other end's key. */
+  /** The map key of the client at the other end of the relayed path. */
   readonly other: string
   place: RelayClientAddress | null
   heardAt: number
@@ -44,9 +41,9 @@ interface UdpRelayOptions {
 
 export class UdpRelay {
   readonly #rules: UdpRelayOptions
-  readonly #ends = new Map<string, RelayClient>()
+  readonly #clients = new Map<string, RelayClient>()
   readonly #byTicket = new Map<string, RelayClient>()
-  readonly #byPlace = new Map<string, RelayClient>()
+  readonly #byAddress = new Map<string, RelayClient>()
 
   constructor(rules: UdpRelayOptions) {
     this.#rules = rules
@@ -55,16 +52,16 @@ export class UdpRelay {
   issue(owner: string, other: string, now: number): string | null {
     const { allowance, perOwner, isBlocked } = this.#rules
     if (isBlocked(owner) || isBlocked(other)) return null
-    for (const [name, end] of this.#ends) if (now - end.heardAt > SILENT_MS) this.#drop(name, end)
+    for (const [name, end] of this.#clients) if (now - end.heardAt > CLIENT_TIMEOUT_MS) this.#drop(name, end)
     const name = nameOf(owner, other)
-    const before = this.#ends.get(name)
+    const before = this.#clients.get(name)
     if (before !== undefined) this.#drop(name, before)
-    const owned = [...this.#ends.values()].filter((end) => end.owner === owner).length
-    if (this.#ends.size >= ENDS_MAX || owned >= perOwner) return null
+    const owned = [...this.#clients.values()].filter((end) => end.owner === owner).length
+    if (this.#clients.size >= CLIENTS_MAX || owned >= perOwner) return null
     const ticket = randomBytes(TICKET_BYTES).toString('hex')
     const share = allowance.share([owner, other].sort().join())
     const end: RelayClient = { owner, ticket, share, other: nameOf(other, owner), place: null, heardAt: now }
-    this.#ends.set(name, end)
+    this.#clients.set(name, end)
     this.#byTicket.set(ticket, end)
     return ticket
   }
@@ -73,13 +70,13 @@ export class UdpRelay {
     const end = this.#byTicket.get(ticket)
     if (end === undefined) return
     end.heardAt = now
-    this.#forgetPlace(end)
+    this.#forgetAddress(end)
     end.place = place
-    this.#byPlace.set(textOf(place), end)
+    this.#byAddress.set(textOf(place), end)
   }
 
   onward(from: UdpAddress, bytes: number, now: number): RelayClientAddress | null {
-    const end = this.#byPlace.get(textOf(from))
+    const end = this.#byAddress.get(textOf(from))
     const to = end === undefined ? null : this.#other(end, now)
     if (end === undefined || to === null) return null
     if (end.share.mayPass(bytes)) return to.place
@@ -88,19 +85,19 @@ export class UdpRelay {
   }
 
   #other(end: RelayClient, now: number): RelayClient | null {
-    const to = this.#ends.get(end.other)
-    if (to === undefined || now - to.heardAt > SILENT_MS) return null
+    const to = this.#clients.get(end.other)
+    if (to === undefined || now - to.heardAt > CLIENT_TIMEOUT_MS) return null
     return this.#rules.isBlocked(end.owner) || this.#rules.isBlocked(to.owner) ? null : to
   }
 
   #drop(name: string, end: RelayClient): void {
-    this.#ends.delete(name)
+    this.#clients.delete(name)
     this.#byTicket.delete(end.ticket)
-    this.#forgetPlace(end)
+    this.#forgetAddress(end)
   }
 
-  #forgetPlace({ ticket, place }: RelayClient): void {
+  #forgetAddress({ ticket, place }: RelayClient): void {
     const text = place === null ? '' : textOf(place)
-    if (this.#byPlace.get(text)?.ticket === ticket) this.#byPlace.delete(text)
+    if (this.#byAddress.get(text)?.ticket === ticket) this.#byAddress.delete(text)
   }
 }

@@ -1,3 +1,4 @@
+/** Parses, formats and ranks peer addresses. */
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { peerIdFromString } from '@libp2p/peer-id'
@@ -6,16 +7,16 @@ import ipaddr from 'ipaddr.js'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { NetworkError } from '../errors.ts'
 
-/** memberlist's and Serf's port, known to firewall presets. */
+/** The same port as memberlist and Serf use, so existing firewall presets cover it. */
 export const DEFAULT_PORT = 7946
 
 const ADDRESS_TEXT_MAX = 512
-/** No name's last label is all digits (RFC 3696 §2): `10.0.0` and `10.0.0.256` are mistyped IPs. */
+/** Matches a host name. The last label cannot be numeric (RFC 3696 §2), so mistyped IPs like `10.0.0` fail. */
 const HOST_NAME =
   /^(?=.{1,253}$)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?\.)*(?!\d+$)[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?$/
 
 /**
- * `ip`, `ip:port`, `[ip6]:port`, `host`, `host:port`, or a TCP multiaddr with or without a peer ID.
+ * Parses `ip`, `ip:port`, `[ip6]:port`, `host`, `host:port`, or a TCP multiaddr with or without a peer ID.
  * @throws NetworkError MUSTER_E_ADDRESS
  */
 export function parseAddress(text: string, defaultPort: number = DEFAULT_PORT): Multiaddr {
@@ -32,7 +33,7 @@ export function parseAddress(text: string, defaultPort: number = DEFAULT_PORT): 
   }
 }
 
-/** Null if it cannot be dialled. */
+/** Parses a TCP multiaddr. Returns null if the text is not a dialable address. */
 export function readMultiaddr(text: string): Multiaddr | null {
   try {
     return text.length > ADDRESS_TEXT_MAX ? null : parseMultiaddr(text)
@@ -113,9 +114,9 @@ export function isInCidr(ip: string, cidr: string): boolean {
 }
 
 /**
- * Best first. Link-local IPv4, which machines without DHCP give themselves, is a last resort before loopback.
- * fe80::/10 is useless without an interface name.
- * @param isHidden not for the LAN, such as a container bridge's
+ * Selects the addresses to advertise. Link-local IPv4 (self-assigned without DHCP) and then loopback are used only if
+ * there is nothing better. fe80::/10 is dropped because it is useless without an interface name.
+ * @param isHidden identifies addresses that are not on the LAN, such as those of container bridges
  */
 export function dialableAddresses(
   addresses: readonly Multiaddr[],
@@ -134,13 +135,13 @@ export function dialableAddresses(
     ...useful.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
     useful.some((address) => rank(address) < 2) ? 1 : 2,
   )
-  // Peers use only the first few.
+  // Put LAN addresses first, because peers dial only the first few.
   const isLast = (address: Multiaddr): number => Number(isHidden(ipOf(address) ?? ''))
   return useful.filter((address) => rank(address) <= needed).sort((a, b) => isLast(a) - isLast(b))
 }
 
 export function isOnLocalNetwork(ip: string): boolean {
-  // `fe80::1%eth0.100`: ipaddr.js rejects dots and hyphens in the zone.
+  // Strip the IPv6 zone, as in `fe80::1%eth0.100`, because ipaddr.js rejects dots and hyphens in it.
   const bare = ip.replace(/%.*/, '')
   return Object.values(networkInterfaces())
     .flat()
@@ -151,5 +152,5 @@ export const isLinkLocal = (ip: string): boolean =>
   ipaddr.isValid(ip) && ipaddr.process(ip).range() === 'linkLocal'
 
 /** Replaces port 0 with the one that the kernel chose. */
-export const withChosenPort = (place: Multiaddr, own: readonly Multiaddr[]): Multiaddr =>
-  portOf(place) === 0 ? (own.find((each) => ipOf(each) === ipOf(place)) ?? place) : place
+export const withChosenPort = (listen: Multiaddr, own: readonly Multiaddr[]): Multiaddr =>
+  portOf(listen) === 0 ? (own.find((each) => ipOf(each) === ipOf(listen)) ?? listen) : listen

@@ -1,6 +1,6 @@
 /**
- * Addresses that exist only with the cluster: the mesh's, pods', Services', and the servers' virtual IP. They
- * lead back into the mesh or to any server, so nobody may dial them.
+ * Identifies cluster-internal addresses: the mesh, pod and Service ranges, and the servers' virtual IP. They must not
+ * be advertised or dialled, because they lead back into the mesh or to an arbitrary server.
  */
 import { networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -16,7 +16,7 @@ import {
 
 export type IsClusterInternal = (ip: string) => boolean
 
-/** The ranges of pods and Services, which each distribution has its own way to set. */
+/** Returns the pod and Service CIDRs, which each Kubernetes distribution configures differently. */
 type CidrsOf = (settings: ClusterSettings) => Readonly<Record<string, readonly string[]>>
 
 export function clusterInternalBy(
@@ -55,18 +55,18 @@ export function announcedAddresses(
   isInside: IsClusterInternal,
   interfaces: Interfaces = networkInterfaces(),
 ): Multiaddr[] {
-  // By interface, as a CNI of the user's has unknown ranges.
+  // Also recognise pod addresses by interface name, because the ranges of a user-installed CNI are unknown.
   const ofPods = addressesOn(isPodInterface, interfaces)
-  const moved = virtualIps(interfaces)
+  const floating = virtualIps(interfaces)
   const hidden = addressesOn(isVirtualOrTunnel, interfaces)
   return dialableAddresses(
     own,
-    (ip) => ofPods.has(ip) || moved.has(ip) || isInside(ip),
+    (ip) => ofPods.has(ip) || floating.has(ip) || isInside(ip),
     (ip) => hidden.has(ip),
   )
 }
 
-/** Of the user's kube-vip or keepalived: a /32 within another address' subnet. */
+/** Finds floating IPs, as kube-vip or keepalived assign them: a /32 inside another subnet of the same interface. */
 function virtualIps(interfaces: Interfaces): Set<string> {
   const found = Object.values(interfaces).flatMap((list = []) => {
     const networks = list.flatMap(({ cidr }) => (cidr === null || isHostRoute(cidr) ? [] : [cidr]))
@@ -81,13 +81,10 @@ function virtualIps(interfaces: Interfaces): Set<string> {
   return new Set(found.map(({ address }) => address))
 }
 
-/** IPv4 only: DHCPv6 gives ordinary addresses as /128. */
+/** Whether the CIDR is an IPv4 /32. An IPv6 /128 does not count, because DHCPv6 assigns ordinary addresses so. */
 const isHostRoute = (cidr: string): boolean => cidr.endsWith('/32') && !cidr.includes(':')
 
-/**
- * If this LAN overlaps the pods' or Services' range, Kubernetes refuses to start, but the machines must still
- * meet.
- */
+/** Whether the LAN overlaps a pod or Service range. Kubernetes cannot start then, but peers must still connect. */
 const isOwnLan = (range: string, interfaces: Interfaces): boolean =>
   Object.entries(interfaces).some(
     ([name, list]) => !isVirtualInterface(name) && list?.some(({ address }) => isInCidr(address, range)),

@@ -1,4 +1,4 @@
-/** Tells by its name whether an interface leads to other machines. */
+/** Classifies network interfaces by name as pod, virtual or VPN interfaces. */
 import { readFileSync } from 'node:fs'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 
@@ -7,13 +7,13 @@ export type Interfaces = Readonly<Record<string, readonly NetworkInterfaceInfo[]
 const POD_INTERFACES =
   /^(cni|flannel|cali|vxlan(-v6)?\.calico|(wireguard|wg-v6)\.cali|cilium|kube|nodelocaldns|weave|cbr|tunl\d|antrea|ovn-k8s|ovn0|kilo\d)/
 /**
- * `br-` with twelve hex digits is Docker's, `br-lan` the user's; `vnet0` (libvirt) and `tap100i0` (Proxmox)
- * are virtual machines', `tap0` the user's.
+ * Matches the interfaces of containers and VMs, such as `br-` with twelve hex digits (Docker), `vnet0` (libvirt) and
+ * `tap100i0` (Proxmox). User-created interfaces such as `br-lan` and `tap0` do not match.
  */
 const VIRTUAL_INTERFACES =
   /^(docker|br-[0-9a-f]{12}$|veth|virbr|lxc|lxdbr|podman|vnet\d|tap\d+i\d|fw(br|ln|pr)\d)/
 
-/** The user's VPNs, usable only within the same VPN. */
+/** Matches the user's VPN interfaces, whose addresses are reachable only from the same VPN. */
 const TUNNEL_INTERFACES = /^(tailscale|wg)/
 
 export const isPodInterface = (name: string): boolean => POD_INTERFACES.test(name)
@@ -23,10 +23,10 @@ export const isVirtualOrTunnel = (name: string): boolean =>
   isVirtualInterface(name) || TUNNEL_INTERFACES.test(name)
 
 export function addressesOn(
-  isMeant: (name: string) => boolean,
+  matches: (name: string) => boolean,
   all: Interfaces = networkInterfaces(),
 ): Set<string> {
-  const found = Object.entries(all).filter(([name]) => isMeant(name))
+  const found = Object.entries(all).filter(([name]) => matches(name))
   return new Set(found.flatMap(([, list]) => list?.map(({ address }) => address) ?? []))
 }
 

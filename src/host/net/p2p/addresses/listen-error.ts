@@ -1,4 +1,4 @@
-/** Shortens libp2p's text for a failed listen. */
+/** Converts libp2p's verbose listen error into a short message with a hint. */
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { NetworkError } from '../errors.ts'
@@ -6,14 +6,14 @@ import { formatAddress, portOf } from './addresses.ts'
 
 export function listenError(error: unknown, listen: readonly Multiaddr[]): NetworkError {
   const text = errorText(error)
-  // It has a line per failed address.
+  // libp2p's message has one line for each address that failed.
   const failed = listen.filter((address) => text.includes(`  ${address.toString()}: `))
-  const places = (failed.length > 0 ? failed : listen).map(formatAddress).join(', ')
+  const addresses = (failed.length > 0 ? failed : listen).map(formatAddress).join(', ')
   if (text.includes('EADDRINUSE')) {
     const ports = [...new Set((failed.length > 0 ? failed : listen).map(portOf))].join(', ')
     return new NetworkError(
       'MUSTER_E_PORT_TAKEN',
-      `cannot listen on ${places}: TCP port ${ports} is taken by another program`,
+      `cannot listen on ${addresses}: TCP port ${ports} is taken by another program`,
       `is muster running already? \`ss -ltnp sport = :${ports}\` names the program; or choose another port under muster.listen or with --listen`,
     )
   }
@@ -24,7 +24,7 @@ export function listenError(error: unknown, listen: readonly Multiaddr[]): Netwo
       : text
   return new NetworkError(
     'MUSTER_E_LISTEN',
-    `cannot listen on ${places}: ${why}`,
+    `cannot listen on ${addresses}: ${why}`,
     'check muster.listen and --listen: an address of this machine, and a port from 1024',
   )
 }

@@ -1,44 +1,44 @@
-/** Tells whether all servers are at other sites, where this LAN's addresses mean nothing. */
+/** Determines whether all servers are at other sites, from which this machine's LAN addresses are unreachable. */
 import ipaddr from 'ipaddr.js'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
 import type { StatusDocument } from '../../../../core/status/status.ts'
 import type { Network } from '../network.ts'
 import { ipOf } from './addresses.ts'
 
-/** Other sites use them for other machines. */
+/** Address ranges that are not globally unique, so other sites may use them for other machines. */
 const LOCAL: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqueLocal', 'loopback'])
 export const isPrivateIp = (ip: string): boolean =>
   ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
 
-/** After a power cut all servers are back by then, or off for long. */
+/** How long to wait for servers after a power cut. A server that is not back by then is probably staying off. */
 const RETURN_MS = 10 * 60_000
 
 export class ServersElsewhere {
   readonly #elsewhere = new Map<NodeId, boolean>()
-  #lookedAt: number | null = null
+  #firstCheckAt: number | null = null
 
-  /** For ten minutes an unseen server may be on this LAN: k3s can drop an address later, but not get one. */
+  /** Unseen servers count as local for ten minutes, as k3s can drop a node address later but cannot add one. */
   allServersRemote(
     network: NetworkRoutes,
     { self, nodes }: Pick<StatusDocument, 'self' | 'nodes'>,
     now = performance.now(),
   ): boolean {
-    this.#lookedAt ??= now
-    const unseen = now - this.#lookedAt < RETURN_MS ? [false] : []
+    this.#firstCheckAt ??= now
+    const unseen = now - this.#firstCheckAt < RETURN_MS ? [false] : []
     const servers = nodes.filter(({ id, role }) => role === 'server' && id !== self.id)
-    const places = servers.flatMap(({ id }) => {
+    const remote = servers.flatMap(({ id }) => {
       const server = nodeId(id)
       if (network.routeTo(server) !== null) this.#elsewhere.set(server, isElsewhere(network, server))
       return this.#elsewhere.get(server) ?? unseen
     })
-    return places.length > 0 && places.every(Boolean)
+    return remote.length > 0 && remote.every(Boolean)
   }
 }
 
 type NetworkRoutes = Pick<Network, 'routeTo' | 'dialledAt'>
 
 function isElsewhere({ routeTo, dialledAt }: NetworkRoutes, peer: NodeId): boolean {
-  // On one LAN, one could dial the other.
+  // A relayed connection implies different sites, because machines on one LAN could connect directly.
   if (routeTo(peer)?.via !== null) return true
   const dialled = dialledAt(peer)
   const ip = dialled && ipOf(dialled)

@@ -1,6 +1,6 @@
 /**
- * This node's listen addresses, also two kinds that libp2p omits: public ones that no outside peer confirmed,
- * and link-local IPv4, on LANs without DHCP.
+ * Lists this node's listen addresses, including two kinds that libp2p omits: public addresses that no outside peer has
+ * confirmed, and link-local IPv4 addresses on LANs without DHCP.
  */
 import { networkInterfaces } from 'node:os'
 import type { Libp2p } from '@libp2p/interface'
@@ -17,7 +17,7 @@ export interface AddressManager {
   confirmObservedAddr(address: Multiaddr, options: { readonly type: 'transport'; readonly ttl: number }): void
 }
 
-/** Confirms them too, so that libp2p announces them. */
+/** Returns the node's listen addresses, after marking them all as confirmed so that libp2p announces them. */
 export function ownAddresses(node: Libp2p<{ readonly ownAddresses: AddressManager }>): Multiaddr[] {
   const manager = node.services.ownAddresses
   for (const { multiaddr, type, verified } of manager.getAddressesWithMetadata())
@@ -26,13 +26,13 @@ export function ownAddresses(node: Libp2p<{ readonly ownAddresses: AddressManage
   return node.getMultiaddrs()
 }
 
-/** Empty unless the node listens on all interfaces. */
+/** Returns the node's link-local IPv4 multiaddrs, or none unless the node listens on 0.0.0.0. */
 export function linkLocalAddresses(
   listen: readonly Multiaddr[],
   own: readonly Multiaddr[],
   interfaces: Interfaces = networkInterfaces(),
 ): Multiaddr[] {
-  // Port and peer are the same everywhere: `/ip4/127.0.0.1/tcp/7946/p2p/12D3…`.
+  // All listen addresses share the port and peer ID, so copy them from any one: `/ip4/127.0.0.1/tcp/7946/p2p/12D3…`.
   const [, family, , ...rest] =
     own
       .map(String)

@@ -1,10 +1,10 @@
-/** Replaces a connection's host name by its IP, which peers and the kernel's round trips need. */
+/** Replaces the host name in a connection's remote address with its IP, which peers and RTT lookups need. */
 import type { Socket } from 'node:net'
 import type { ConnectionProtector, MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import ipaddr from 'ipaddr.js'
 
-/** Every connection passes the protector first. */
+/** Wraps the connection protector, the first hook that sees every connection, to record the remote IP. */
 export const withRemoteIp = (make: () => ConnectionProtector) => (): ConnectionProtector => {
   const protector = make()
   return {

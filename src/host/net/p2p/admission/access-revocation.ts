@@ -6,9 +6,9 @@ import type { Swarm } from '../swarm.ts'
 import type { Gatekeeper } from './connection-gater.ts'
 import { remoteIp } from './strangers.ts'
 
-/** Time to tell a revoked peer why. */
+/** The delay before a revoked peer is disconnected, so that it can first be told why. */
 const REVOKED_NOTICE_MS = 500
-/** Below CLOSE_AFTER_MS of connections.ts: what closes then is surplus, not rejected. */
+/** A connection closed this quickly was rejected. Duplicates close later (CLOSE_AFTER_MS in connections.ts). */
 const REJECTED_WITHIN_MS = 400
 
 export interface AccessRevocation extends Pick<Network, 'setRevoked' | 'markTokenOutdated'> {
@@ -26,20 +26,20 @@ export function startAccessRevocation(
   const timers = new Set<NodeJS.Timeout>()
   swarm.addEventListener('connection:open', ({ detail }) => strangers.admitted(detail))
   swarm.addEventListener('connection:close', ({ detail }) => {
-    // On the rejected side, the connection was open briefly.
+    // To the rejected side, a rejection looks like a connection that opens and closes again at once.
     const { open, close = Date.now() } = detail.timeline
-    const isTurnedAway = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
-    if (isTurnedAway) formerToken.wasTurnedAwayBy(remoteIp(detail), performance.now())
+    const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
+    if (isRejected) formerToken.wasTurnedAwayBy(remoteIp(detail), performance.now())
     else formerToken.met(remoteIp(detail))
   })
-  /** Younger ones may yet be rejected. */
+  /** Returns the IPs of established connections, omitting those so new that the peer may still reject them. */
   const connectedIps = (): Set<string> => {
     const lasting = swarm
       .getConnections()
       .filter(({ timeline }) => Date.now() - timeline.open >= REJECTED_WITHIN_MS)
     return new Set(lasting.map(remoteIp))
   }
-  const endLate = (): void => {
+  const closeOutdated = (): void => {
     for (const connection of swarm.getConnections())
       if (hasFormerToken(connection.remotePeer.toString(), connection))
         connection.abort(new Error('the token was rotated'))
@@ -59,11 +59,11 @@ export function startAccessRevocation(
     },
     renew: (psk) => {
       keyring.renew(psk)
-      endLate()
+      closeOutdated()
     },
     markTokenOutdated: () => {
       keyring.outdate()
-      endLate()
+      closeOutdated()
     },
     problems: () => formerToken.problems(performance.now(), connectedIps()),
     stop: () => {

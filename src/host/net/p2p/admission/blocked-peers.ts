@@ -1,11 +1,11 @@
-/** Blocks peers: for seconds if they broke the protocol, for good if revoked. */
+/** Blocks peers: for a few seconds after a protocol violation, and permanently after revocation. */
 
-/** Flooding is pointless, but an honest peer with a bug stays usable. */
+/** The block is long enough to make flooding pointless, and short enough that a buggy peer stays usable. */
 export const BLOCKED_MS = 10_000
 
 export class BlockedPeers {
   readonly #until = new Map<string, number>()
-  #barred: ReadonlySet<string> = new Set()
+  #revoked: ReadonlySet<string> = new Set()
 
   add(peer: string, now: number): void {
     for (const [other, until] of this.#until) if (until <= now) this.#until.delete(other)
@@ -13,14 +13,14 @@ export class BlockedPeers {
   }
 
   setRevoked(peers: readonly string[]): void {
-    this.#barred = new Set(peers)
+    this.#revoked = new Set(peers)
   }
 
   isRevoked(peer: string): boolean {
-    return this.#barred.has(peer)
+    return this.#revoked.has(peer)
   }
 
   has(peer: string, now: number): boolean {
-    return this.#barred.has(peer) || (this.#until.get(peer) ?? 0) > now
+    return this.#revoked.has(peer) || (this.#until.get(peer) ?? 0) > now
   }
 }

@@ -1,4 +1,4 @@
-/** Decides at the handshake who may connect: who has the newest token, and members with a former one. */
+/** Decides during the handshake who may connect: any peer with the current token, and members with an old token. */
 import type { ConnectionProtector } from '@libp2p/interface'
 import { nodeId } from '../../../../core/base/ids.ts'
 import { isDialSelf } from '../discovery/clone-detector.ts'
@@ -20,7 +20,7 @@ export interface Gatekeeper {
   readonly strangers: Strangers
   readonly protector: () => ConnectionProtector
   isBlocked(peer: string): boolean
-  /** And is no member. */
+  /** Whether the peer connected with an old token and is not a cluster member. */
   hasFormerToken(peer: string, connection: Handshake): boolean
   isDenied(peer: string, connection: Handshake): boolean
 }
@@ -40,7 +40,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   const strangers = watchStrangers(options, (connection, ip, error) => {
     if (keyring.isToItself(connection)) return
     if (isDialSelf(error)) options.onTwin?.(ip)
-    // A failure under a former key says nothing about the newest token.
+    // Count a rejection only if we used our newest key, because old keys are expected to fail.
     else if (keyring.isNewest(connection)) formerToken.wasTurnedAwayBy(ip, performance.now())
   })
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())

@@ -1,15 +1,15 @@
-/** Keeps former tokens' keys on disk, for members that were off during a rotation. */
+/** Stores the keys of old network tokens, so that members that were off during a rotation can still connect. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 
 const FILE = 'former-keys.json'
-/** Each is tried on an unknown connection. */
+/** The number of keys to keep. It is small because an incoming connection may be tested against every key. */
 const KEYS_MAX = 8
 
 export interface NetworkKey {
-  /** 32 bytes. Secret. */
+  /** The secret 32-byte pre-shared key of the libp2p private network. */
   readonly psk: Uint8Array
   readonly mdnsTag: string
 }
@@ -21,7 +21,7 @@ const schema = z.array(
   }),
 )
 
-/** Oldest first. */
+/** Returns the stored keys, oldest first, or none if the file is missing or damaged. */
 export function readFormerKeys(directory: string): NetworkKey[] {
   try {
     return schema

@@ -1,11 +1,11 @@
-/** Detects machines that missed a token rotation: a person must give them the new one. */
+/** Detects machines that missed a token rotation and need the new token from an operator. */
 import { setBounded } from '../../../../core/base/bounded-map.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 
-/** A rejected machine keeps dialling. */
+/** How long a rejection is remembered. A rejected machine keeps dialling, which refreshes the entry. */
 const REMEMBERED_MS = 60_000
-/** One broken handshake may be chance. */
-const TURNED_AWAY_MIN = 3
+/** The number of rejections before a problem is reported. A single handshake can fail for other reasons. */
+const REJECTIONS_MIN = 3
 const MACHINES_MAX = 64
 
 interface TimesSeen {
@@ -14,41 +14,41 @@ interface TimesSeen {
 }
 
 export class FormerTokenDetector {
-  /** Rejected here, by IP. */
-  readonly #late = new Map<string, TimesSeen>()
-  /** They know this machine's token, but rejected it. By IP. */
-  readonly #closed = new Map<string, TimesSeen>()
+  /** The machines that this machine rejected for using an old token, by IP address. */
+  readonly #rejected = new Map<string, TimesSeen>()
+  /** The machines that know this machine's token but rejected its connection, by IP address. */
+  readonly #rejectedBy = new Map<string, TimesSeen>()
 
   turnedAway(ip: string, now: number): void {
-    note(this.#late, ip, now)
+    note(this.#rejected, ip, now)
   }
 
   wasTurnedAwayBy(ip: string, now: number): void {
-    note(this.#closed, ip, now)
+    note(this.#rejectedBy, ip, now)
   }
 
   met(ip: string): void {
-    this.#late.delete(ip)
-    this.#closed.delete(ip)
+    this.#rejected.delete(ip)
+    this.#rejectedBy.delete(ip)
   }
 
-  /** @param connected IPs that reject nobody */
+  /** Reports recent rejections in both directions. Rejections by the IPs in `connected` are ignored. */
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []
-    const late = recent(this.#late, 1, now)
-    if (late.length > 0)
+    const outdated = recent(this.#rejected, 1, now)
+    if (outdated.length > 0)
       problems.push({
         code: 'token.former-there',
         severity: 'warning',
-        message: `${late.join(', ')} still ${late.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${late.length === 1 ? 'it' : 'them'}`,
+        message: `${outdated.join(', ')} still ${outdated.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdated.length === 1 ? 'it' : 'them'}`,
         hint: 'if that machine is yours, `muster token pin` prints the current token: write it into the configuration there, and restart muster there',
       })
-    const closed = recent(this.#closed, TURNED_AWAY_MIN, now).filter((ip) => !connected.has(ip))
-    if (closed.length > 0)
+    const rejecting = recent(this.#rejectedBy, REJECTIONS_MIN, now).filter((ip) => !connected.has(ip))
+    if (rejecting.length > 0)
       problems.push({
         code: 'token.refused',
         severity: 'error',
-        message: `this machine has an old token, or was revoked: ${closed.join(', ')} of the same network ${closed.length === 1 ? 'rejects' : 'reject'} it`,
+        message: `this machine has an old token, or was revoked: ${rejecting.join(', ')} of the same network ${rejecting.length === 1 ? 'rejects' : 'reject'} it`,
         hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
     return problems
@@ -67,7 +67,7 @@ const recent = (seen: ReadonlyMap<string, TimesSeen>, times: number, now: number
     .map(([ip]) => ip)
     .sort()
 
-/** Only a reset makes it a problem: then the former token no longer lets this machine join. */
+/** Only informational: the old token in the configuration matters only if the machine rejoins after a reset. */
 export const FORMER_TOKEN: HostProblem = {
   code: 'token.former',
   severity: 'info',

@@ -1,20 +1,20 @@
-/** The private network's keys: the current one, and former ones for members that missed a rotation. */
+/** Holds the private network's pre-shared keys: the current key, and old keys for members that missed a rotation. */
 
 const KNOWN_MAX = 4_096
 
-/** Shared by a raw connection and libp2p's wrapper. */
-interface Timed {
+/** Identifies a connection by its `timeline` object, which the raw connection and libp2p's wrapper share. */
+interface HasTimeline {
   readonly timeline: object
 }
 
 export class Keyring {
   #keys: readonly [Uint8Array, ...Uint8Array[]]
-  /** Even the newest key here is a former one. */
+  /** Whether the token was rotated and this machine has not yet received the new key. */
   #isOutdated = false
-  readonly #of = new WeakMap<object, Uint8Array>()
+  readonly #keyOf = new WeakMap<object, Uint8Array>()
   readonly #sent = new Set<string>()
   readonly #toItself = new WeakSet<object>()
-  /** By address: the last dial's key. */
+  /** The key that was last used to dial each address, and whether it worked. */
   readonly #dialled = new Map<string, { readonly index: number; hasWorked: boolean }>()
 
   constructor(key: Uint8Array) {
@@ -36,7 +36,7 @@ export class Keyring {
     this.#dialled.clear()
   }
 
-  /** After a failure, the next key: that machine may have missed a rotation. */
+  /** Chooses the key for a dial. After a failure it tries the next key, as the peer may have missed a rotation. */
   forDial(address: string): Uint8Array {
     const last = this.#dialled.get(address)
     const index = last === undefined ? 0 : (last.index + (last.hasWorked ? 0 : 1)) % this.#keys.length
@@ -52,31 +52,31 @@ export class Keyring {
     if (last !== undefined) last.hasWorked = true
   }
 
-  /** If the nonce comes back, the connection leads to this process. */
+  /** Records a nonce that we sent. Receiving the same nonce means that this process has dialled itself. */
   sends(nonce: Uint8Array): void {
     this.#sent.add(Buffer.from(nonce).toString('base64'))
     const [oldest] = this.#sent
     if (this.#sent.size > KNOWN_MAX && oldest !== undefined) this.#sent.delete(oldest)
   }
 
-  receives({ timeline }: Timed, nonce: Uint8Array): void {
+  receives({ timeline }: HasTimeline, nonce: Uint8Array): void {
     if (this.#sent.has(Buffer.from(nonce).toString('base64'))) this.#toItself.add(timeline)
   }
 
-  isToItself({ timeline }: Timed): boolean {
+  isToItself({ timeline }: HasTimeline): boolean {
     return this.#toItself.has(timeline)
   }
 
-  note({ timeline }: Timed, key: Uint8Array): void {
-    this.#of.set(timeline, key)
+  note({ timeline }: HasTimeline, key: Uint8Array): void {
+    this.#keyOf.set(timeline, key)
   }
 
-  isNewest({ timeline }: Timed): boolean {
-    const key = this.#of.get(timeline)
+  isNewest({ timeline }: HasTimeline): boolean {
+    const key = this.#keyOf.get(timeline)
     return key !== undefined && Buffer.compare(key, this.#keys[0]) === 0
   }
 
-  isFormer(connection: Timed): boolean {
-    return this.#of.has(connection.timeline) && (this.#isOutdated || !this.isNewest(connection))
+  isFormer(connection: HasTimeline): boolean {
+    return this.#keyOf.has(connection.timeline) && (this.#isOutdated || !this.isNewest(connection))
   }
 }

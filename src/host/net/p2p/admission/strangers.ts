@@ -12,25 +12,25 @@ export interface Strangers {
   denied(connection: { readonly timeline: object }): void
 }
 
-/** @param onLost ended during the handshake, but not rejected here */
+/** Tracks handshakes. Calls `onLost` if a connection closes mid-handshake without this machine rejecting it. */
 export function watchStrangers(
   ports: Pick<NetworkCallbacks, 'log' | 'count'>,
   onLost: (connection: { readonly timeline: object }, ip: string, error: unknown) => void,
 ): Strangers {
-  // By `timeline`, which a raw connection and libp2p's wrapper share.
+  // These sets are keyed by the `timeline` object, which a raw connection and libp2p's wrapper share.
   const admitted = new WeakSet<object>()
   const denied = new WeakSet<object>()
   const throttle = new LogThrottle()
-  const greeting = new Map<object, string>()
+  const handshaking = new Map<object, string>()
   return {
-    isGreeting: (ip) => [...greeting.values()].includes(ip),
+    isGreeting: (ip) => [...handshaking.values()].includes(ip),
     watch: (make) => () => {
       const protector = make()
       return {
         protect: async (connection, options) => {
-          greeting.set(connection.timeline, remoteIp(connection))
+          handshaking.set(connection.timeline, remoteIp(connection))
           connection.addEventListener('close', ({ error }) => {
-            greeting.delete(connection.timeline)
+            handshaking.delete(connection.timeline)
             if (admitted.has(connection.timeline)) return
             const ip = remoteIp(connection)
             if (!denied.has(connection.timeline)) onLost(connection, ip, error)
@@ -44,7 +44,7 @@ export function watchStrangers(
     },
     admitted: (connection) => {
       admitted.add(connection.timeline)
-      greeting.delete(connection.timeline)
+      handshaking.delete(connection.timeline)
     },
     denied: ({ timeline }) => {
       denied.add(timeline)
@@ -52,7 +52,7 @@ export function watchStrangers(
   }
 }
 
-/** A relayed connection has no IP; the end of the peer ID stands for it. */
+/** Returns the remote IP address for display. A relayed connection has none, so the peer ID's suffix is used. */
 export function remoteIp(connection: object): string {
   const address = 'remoteAddr' in connection ? connection.remoteAddr : null
   if (!isMultiaddr(address)) return 'unknown'

@@ -1,9 +1,9 @@
 /**
- * libp2p's private network protocol: after an exchange of nonces, XSalsa20 under the pre-shared key.
+ * Implements libp2p's private network protocol: a nonce exchange, then XSalsa20 with the pre-shared key.
  *
- * Replaces @libp2p/pnet, whose cipher never frees its WebAssembly memory (up to 3.0.27): one large frame, or
- * 6,000 handshakes of strangers, end all connections for ever
- * (https://github.com/libp2p/js-libp2p/pull/3585). Also accepts several keys, for rotations.
+ * This replaces @libp2p/pnet, whose cipher never frees its WebAssembly memory (up to 3.0.27), so that one large frame
+ * or 6,000 unauthenticated handshakes break all connections for good (https://github.com/libp2p/js-libp2p/pull/3585).
+ * It also accepts several keys, for token rotation.
  */
 import type { AbortOptions, ConnectionProtector, MessageStream } from '@libp2p/interface'
 import { AbstractMessageStream, byteStream, type SendResult } from '@libp2p/utils'
@@ -13,9 +13,9 @@ import type { Keyring } from './keyring.ts'
 const NONCE_BYTES = 24
 const BLOCK_BYTES = 64
 
-/** Every dialler's first bytes (multistream-select 1.0.0), which tell the key. */
+/** The multistream-select header that every dialler sends first. This known plaintext identifies the key in use. */
 const GREETING = new TextEncoder().encode('\x13/multistream/1.0.0\n')
-/** No wrong key yields as many by chance. */
+/** How many bytes of the header are compared. A wrong key will not match this many by chance. */
 const PROBE_BYTES = 12
 
 export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
@@ -33,8 +33,8 @@ export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
       const isDialled = connection.direction === 'outbound'
       const address = addressOf(connection)
       const keys = isDialled ? ([keyring.forDial(address)] as const) : keyring.keys
-      return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isGreeted) => {
-        if (!isGreeted) return
+      return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isMatch) => {
+        if (!isMatch) return
         keyring.note(connection, key)
         if (isDialled) keyring.hasWorked(address)
       })
@@ -57,14 +57,14 @@ export class XSalsa20 {
     this.#nonce = nonce
   }
 
-  /** @throws after 256 GiB */
+  /** Encrypts or decrypts the next bytes of the stream. Throws when the block counter overflows after 256 GiB. */
   update(data: Bytes): Uint8Array {
     const begun = this.#done % BLOCK_BYTES
     const out = new Uint8Array(begun + data.byteLength)
     let at = begun
-    for (const piece of data instanceof Uint8Array ? [data] : data) {
-      out.set(piece, at)
-      at += piece.length
+    for (const chunk of data instanceof Uint8Array ? [data] : data) {
+      out.set(chunk, at)
+      at += chunk.length
     }
     xsalsa20(this.#key, this.#nonce, out, out, Math.floor(this.#done / BLOCK_BYTES))
     this.#done += data.byteLength
@@ -83,17 +83,17 @@ class PrivateStream extends AbstractMessageStream {
   readonly #inner: MessageStream
   readonly #nonces: Nonces
   readonly #keys: Keys
-  readonly #onKey: (key: Uint8Array, isGreeted: boolean) => void
+  readonly #onKey: (key: Uint8Array, isMatch: boolean) => void
   #held = new Uint8Array()
   #inbound: XSalsa20 | null = null
   #outbound: XSalsa20 | null = null
 
-  /** @param onKey `isGreeted` is false if no key fits */
+  /** Calls `onKey` with the peer's key, or with the first key and `isMatch` false if no key matches. */
   constructor(
     inner: MessageStream,
     nonces: Nonces,
     keys: Keys,
-    onKey: (key: Uint8Array, isGreeted: boolean) => void,
+    onKey: (key: Uint8Array, isMatch: boolean) => void,
   ) {
     super({ direction: inner.direction, log: inner.log.newScope('pnet') })
     this.#inner = inner
@@ -101,7 +101,7 @@ class PrivateStream extends AbstractMessageStream {
     this.#keys = keys
     this.#onKey = onKey
     inner.addEventListener('message', ({ data }) => {
-      for (const piece of data instanceof Uint8Array ? [data] : data) this.#take(piece)
+      for (const chunk of data instanceof Uint8Array ? [data] : data) this.#take(chunk)
     })
     inner.addEventListener('drain', () => this.onMuxerDrain())
     inner.addEventListener('close', ({ error, local }) => {
@@ -111,16 +111,16 @@ class PrivateStream extends AbstractMessageStream {
     })
   }
 
-  #take(piece: Uint8Array): void {
+  #take(chunk: Uint8Array): void {
     if (this.#inbound !== null) {
-      this.onData(this.#inbound.update(piece))
+      this.onData(this.#inbound.update(chunk))
       return
     }
-    this.#held = Buffer.concat([this.#held, piece])
+    this.#held = Buffer.concat([this.#held, chunk])
     if (this.#held.length < PROBE_BYTES) return
-    const greeted = this.#keys.find((key) => this.#isGreeting(key))
-    const key = greeted ?? this.#keys[0]
-    this.#onKey(key, greeted !== undefined)
+    const matching = this.#keys.find((key) => this.#isGreeting(key))
+    const key = matching ?? this.#keys[0]
+    this.#onKey(key, matching !== undefined)
     this.#inbound = new XSalsa20(key, this.#nonces.theirs)
     this.#outbound ??= new XSalsa20(key, this.#nonces.own)
     this.onData(this.#inbound.update(this.#held))
@@ -132,7 +132,7 @@ class PrivateStream extends AbstractMessageStream {
   }
 
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {
-    // The dialled side sends second, so it knows the key; the dialler uses its first.
+    // A listener has already identified the key before it sends. A dialler sends first, with the key that it chose.
     this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.own)
     const canSendMore = this.#inner.send(this.#outbound.update(data))
     return { sentBytes: data.byteLength, canSendMore }

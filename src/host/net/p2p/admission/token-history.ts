@@ -1,7 +1,4 @@
-/**
- * The network's token as this machine knows it: the configured one, and after a rotation the new one. Keeps
- * former keys for members that missed the rotation.
- */
+/** Tracks the configured and the rotated network token, and keeps old keys for members that missed a rotation. */
 
 import type { Digest } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -19,7 +16,7 @@ export class TokenHistory {
   readonly #networkId: Digest
   readonly #directory: string
   readonly #former: readonly NetworkKey[]
-  /** Null if never rotated. `token` is null if unknown here. */
+  /** The latest rotation, or null if there was none. `token` is null if this machine has not received it. */
   #rotated: { readonly generation: number; readonly token: Token | null } | null = null
   #network: KeyedNetwork | null = null
 
@@ -38,7 +35,7 @@ export class TokenHistory {
     return this.newest() ?? this.#configured
   }
 
-  /** They may be the same. */
+  /** Returns the newest known token and the configured token, which are equal until a rotation. */
   all(): [newest: Token, configured: Token] {
     return [this.known(), this.#configured]
   }
@@ -73,7 +70,7 @@ export class TokenHistory {
     const { token } = this.#rotated
     if (token === null) return this.#network?.markTokenOutdated()
     const { psk, mdnsTag } = keyOf(token)
-    // The driver reports such a disk, which refuses the state too.
+    // Ignore write errors: the core driver reports disk problems when it saves the state.
     void saveFormerKeys(this.#directory, [...this.#former, { psk, mdnsTag }]).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }

@@ -1,3 +1,4 @@
+/** Connects to a cluster member on demand. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeId } from '../../../../core/base/ids.ts'
 import type { Network } from '../network.ts'
@@ -5,20 +6,20 @@ import type { Network } from '../network.ts'
 export type MemberNetwork = Pick<Network, 'streams' | 'dial' | 'connected'>
 
 const CONNECT_MS = 5_000
-const LOOK_MS = 100
+const POLL_MS = 100
 
-/** Dials a member, which may be alive without a connection to this machine. @returns whether there is one now */
+/** Dials a member and waits briefly for the connection. Returns whether the member is connected. */
 export async function connectSoon(network: MemberNetwork, id: NodeId, signal: AbortSignal): Promise<boolean> {
   const until = performance.now() + CONNECT_MS
   network.dial(id, [])
   while (!network.connected().includes(id)) {
     if (signal.aborted || performance.now() > until) return false
-    await sleep(LOOK_MS)
+    await sleep(POLL_MS)
   }
   return true
 }
 
-/** @param network null until it is open @throws unless the member is connected soon */
+/** Connects to a member and returns the stream API. Throws on timeout, or if the network has not started yet. */
 export async function streamsTo(
   network: MemberNetwork | null,
   id: NodeId,

@@ -1,4 +1,4 @@
-/** Tells the daemon who is connected, and by which route. */
+/** Reports to the daemon which peers are connected, and whether directly or through a relay. */
 import type { Connection } from '@libp2p/interface'
 import { nodeId } from '../../../../core/base/ids.ts'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
@@ -14,22 +14,22 @@ export function trackConnectedPeers(
   roundTrips: RoundTrips<Connection>,
   ports: Pick<NetworkCallbacks, 'onConnected' | 'onDisconnected'>,
 ): Pick<Network, 'connected' | 'inboundPeers' | 'routeTo' | 'dialledAt'> {
-  const callers = new Set<string>()
+  const inbound = new Set<string>()
   connections.watch({
     opened: (peer, { direct, direction, remoteAddr }) => {
-      // From another network, it may be a router's.
-      const isThere = direct && (direction === 'outbound' || isOnLocalNetwork(ipOf(remoteAddr) ?? ''))
-      if (direct && !isThere) callers.add(peer)
-      ports.onConnected(nodeId(peer), isThere ? [withoutPeerId(remoteAddr).toString()] : [])
+      // The source address of an inbound connection from another subnet may belong to a NAT router, not the peer.
+      const isPeerAddress = direct && (direction === 'outbound' || isOnLocalNetwork(ipOf(remoteAddr) ?? ''))
+      if (direct && !isPeerAddress) inbound.add(peer)
+      ports.onConnected(nodeId(peer), isPeerAddress ? [withoutPeerId(remoteAddr).toString()] : [])
     },
     closed: (peer) => {
-      callers.delete(peer)
+      inbound.delete(peer)
       ports.onDisconnected(nodeId(peer))
     },
   })
   return {
     connected: () => connections.peers().map(nodeId),
-    inboundPeers: () => [...callers].map(nodeId),
+    inboundPeers: () => [...inbound].map(nodeId),
     routeTo: (peer) => {
       const connection = connections.to(peer)
       if (connection === null) return null

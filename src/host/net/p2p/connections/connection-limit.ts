@@ -1,7 +1,4 @@
-/**
- * Limits connections: some for any token holder, and one per member, or a leader would reject every machine
- * after the first three hundred.
- */
+/** Raises libp2p's connection limit by one per member, so that the leader of a large cluster accepts them all. */
 import { pollEvery } from '../../../base/shared-timer.ts'
 
 export interface ConnectionCounter {
@@ -9,9 +6,9 @@ export interface ConnectionCounter {
   setMaxConnections(limit: number): void
 }
 
-/** Kept unasked: in a large cluster, connecting is most of the cost of forming. */
+/** How many connections a node opens proactively. Connecting is most of the cost of forming a large cluster. */
 export const CONNECTIONS_KEPT = 32
-/** Beyond the members': a token holder can invent peers. */
+/** The connections allowed in addition to one per member. Anyone with the token can create unlimited peer IDs. */
 export const STRANGERS_MAX = 300
 const ADJUST_MS = 5_000
 

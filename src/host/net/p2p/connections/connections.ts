@@ -6,22 +6,22 @@ import { relayOf } from '../relay/relayed-connection.ts'
 import { DEAD_MS } from './liveness.ts'
 
 const SIMULTANEOUS_MS = 3_000
-/** The smaller ID closes the other, after messages in flight … */
+/** The machine with the smaller ID closes a duplicate connection after this delay, once messages have drained. */
 const CLOSE_AFTER_MS = 500
-/** … the larger only if that failed. */
+/** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * For a reply on a connection that the peer may have dropped. Below {@link DEAD_MS}, or the peer, whose
- * messages go there until then, would declare its relayed connection dead.
+ * The probe timeout for a connection that the peer may have dropped. Our replies use that connection until then, so the
+ * timeout must be below {@link DEAD_MS}, or the peer would declare its new relayed connection dead.
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
 
 export interface Connections {
-  /** The one that both sides use. */
+  /** Returns the preferred connection to a peer. Both sides choose the same one. */
   to(peer: string): Connection | null
   has(peer: string): boolean
-  /** Null if it is relayed. */
+  /** Returns the connection to a peer, or null if there is none or it is relayed. */
   direct(peer: string): Connection | null
   peers(): string[]
   abort(peer: string, reason: Error): void
@@ -32,7 +32,7 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /** The peer opened a worse one, perhaps because the old one is dead. */
+  /** Called when a less direct connection to the peer opens, which suggests that the existing one is dead. */
   suspected?(peer: string): void
 }
 
@@ -101,15 +101,15 @@ export async function closeGracefully(connection: Connection): Promise<void> {
 }
 
 /**
- * A direct one, else a member's relayed one, else a rendezvous'. Of two dialled at once the smaller ID's,
- * else the newest: nodes dial only for something better.
+ * Picks the connection to use: direct, else relayed by a member, else by a rendezvous server. Among equals the newest
+ * wins, as nodes redial only to improve a connection. Of simultaneous dials, the one from the smaller ID wins.
  */
 export function preferredConnection<
   C extends Pick<Connection, 'status' | 'direction' | 'timeline' | 'direct'> &
     Partial<Pick<Connection, 'remoteAddr'>>,
 >(self: string, peer: string, connections: readonly C[]): C | null {
   const all = connections.filter((connection) => connection.status === 'open')
-  // Called for every message.
+  // This fast path matters because the function runs for every message.
   if (all.length < 2) return all[0] ?? null
   const best = Math.min(...all.map(relayCost))
   const usable = all

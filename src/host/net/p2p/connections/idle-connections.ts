@@ -1,6 +1,6 @@
 /**
- * Closes connections that nobody needs: after a rollout each machine would have one with each, and a relay
- * has room for a few hundred.
+ * Closes idle connections. Otherwise a rollout would leave every pair of machines connected, and a relay can carry only
+ * a few hundred connections.
  */
 import type { Connection } from '@libp2p/interface'
 import { pollEvery } from '../../../base/shared-timer.ts'
@@ -12,7 +12,7 @@ import { CONNECTIONS_KEPT } from './connection-limit.ts'
 import { type Connections, closeGracefully } from './connections.ts'
 
 const ROUND_MS = 30_000
-/** Well above what each side opens unasked, or they would reopen. */
+/** Idle connections are closed above these counts. At twice what a node opens proactively, they stay closed. */
 const DIRECT_MAX = 2 * CONNECTIONS_KEPT
 const RELAYED_MAX = 2 * RELAYED_KEPT
 
@@ -57,7 +57,7 @@ export function closeIdleConnections({
 
 const isDirect = ({ direct }: Connection): boolean => direct
 
-/** Its asker had time to use it, and it carries only messages. */
+/** A connection is idle if its dialler has had time to use it and no streams but message streams are open. */
 const isIdle = ({ timeline, streams }: Connection): boolean =>
   Date.now() - timeline.open >= WANTED_MS &&
   streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))

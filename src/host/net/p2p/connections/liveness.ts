@@ -1,37 +1,37 @@
 /**
- * Finds dead connections: a pulled cable closes nothing, and TCP gives up after a quarter of an hour.
+ * Detects dead connections. A pulled cable closes no socket, and TCP times out only after about 15 minutes.
  *
- * So every message is answered, by any other or an empty frame, and so is the answer, later: an agent sends heartbeats,
- * its leader answers, and the next beat shows that this arrived.
+ * Every message must be acknowledged by any other message or by an empty frame. Replies are acknowledged too, with a
+ * longer deadline: an agent sends a heartbeat, the leader replies, and the next heartbeat acknowledges the reply.
  */
 
-/** Most are answered by other messages, such as a beat every two seconds. */
+/** The delay before an empty frame acknowledges a message. Usually other traffic, such as a heartbeat, comes first. */
 export const ANSWER_MS = 2_200
-/** Leaves room for load. */
+/** A connection counts as dead if a message is not acknowledged within this time, which allows for a busy peer. */
 export const DEAD_MS = 5_000
-/** An agent's next beat comes within four seconds. */
+/** The longer deadlines for acknowledging a reply. An agent's next heartbeat normally does so within 4 s. */
 export const LATER_ANSWER_MS = 8_000
 export const LATER_DEAD_MS = 12_000
-/** 3 bytes/s per connection, and NATs keep their mappings. */
+/** The keepalive interval of an idle connection. It costs 3 bytes/s and keeps NAT mappings open. */
 export const IDLE_MS = 60_000
-/** Two of them are missing. */
+/** An idle connection counts as dead after two missed keepalives. */
 export const IDLE_DEAD_MS = 150_000
 
 const LATE_MS = 50
-/** Per second, so that a busy machine still notices a dead peer: after 20 s. */
+/** Caps the extra deadline extension per second, so that a busy machine still detects a dead peer within 20 s. */
 const EXCUSED_MAX_MS = 750
 
-/** This process stood still, and its peers may share the busy machine, so some of the time is no silence. */
+/** Returns how far to extend deadlines after this process stalled. It adds extra, as peers may share the host. */
 export const excusedMs = (lateMs: number): number =>
   lateMs < LATE_MS ? 0 : lateMs + Math.min(4 * lateMs, EXCUSED_MAX_MS)
 
 interface PeerTimes {
   sentAt: number
   heardAt: number
-  /** Sent since the peer was last heard. */
+  /** When the first message that the peer has not yet acknowledged was sent. */
   askedAt: number | null
   answeredAt: number | null
-  /** Received since this node last sent anything. */
+  /** When the first message that this node has not yet acknowledged was received. */
   wasAskedAt: number | null
   wasAnsweredAt: number | null
 }
@@ -55,27 +55,27 @@ export class Liveness {
   }
 
   sent(peer: string, isEmpty: boolean, now: number): void {
-    const hearing = this.#peers.get(peer)
-    if (hearing === undefined) return
-    const isAnswer = hearing.wasAskedAt !== null
-    hearing.sentAt = now
-    hearing.wasAskedAt = null
-    hearing.wasAnsweredAt = null
+    const times = this.#peers.get(peer)
+    if (times === undefined) return
+    const isAnswer = times.wasAskedAt !== null
+    times.sentAt = now
+    times.wasAskedAt = null
+    times.wasAnsweredAt = null
     if (isEmpty) return
-    if (isAnswer) hearing.answeredAt ??= now
-    else hearing.askedAt ??= now
+    if (isAnswer) times.answeredAt ??= now
+    else times.askedAt ??= now
   }
 
   heard(peer: string, isEmpty: boolean, now: number): void {
-    const hearing = this.#peers.get(peer)
-    if (hearing === undefined) return
-    const isAnswer = hearing.askedAt !== null
-    hearing.heardAt = now
-    hearing.askedAt = null
-    hearing.answeredAt = null
+    const times = this.#peers.get(peer)
+    if (times === undefined) return
+    const isAnswer = times.askedAt !== null
+    times.heardAt = now
+    times.askedAt = null
+    times.answeredAt = null
     if (isEmpty) return
-    if (isAnswer) hearing.wasAnsweredAt ??= now
-    else hearing.wasAskedAt ??= now
+    if (isAnswer) times.wasAnsweredAt ??= now
+    else times.wasAskedAt ??= now
   }
 
   owed(now: number): string[] {
@@ -98,16 +98,16 @@ export class Liveness {
 
   excuse(ms: number): void {
     if (ms === 0) return
-    for (const hearing of this.#peers.values()) {
-      hearing.heardAt += ms
-      if (hearing.askedAt !== null) hearing.askedAt += ms
-      if (hearing.answeredAt !== null) hearing.answeredAt += ms
+    for (const times of this.#peers.values()) {
+      times.heardAt += ms
+      if (times.askedAt !== null) times.askedAt += ms
+      if (times.answeredAt !== null) times.answeredAt += ms
     }
   }
 
-  #filter(test: (hearing: PeerTimes) => boolean): string[] {
+  #filter(test: (times: PeerTimes) => boolean): string[] {
     const found: string[] = []
-    for (const [peer, hearing] of this.#peers) if (test(hearing)) found.push(peer)
+    for (const [peer, times] of this.#peers) if (test(times)) found.push(peer)
     return found
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Checks suspect connections: the mesh hears nothing, this machine's addresses changed, or another one was
- * dead. liveness.ts may take minutes. Any bytes answer the ping: on a slow line, the pong waits behind data.
+ * Pings connections that may be dead, because the keepalives of liveness.ts can take minutes. Probes are triggered by
+ * unanswered mesh traffic, an address change or another dead connection. Any received bytes count as a reply, because
+ * on a slow link the pong queues behind other data.
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
@@ -8,27 +9,27 @@ import { relayOf } from '../relay/relayed-connection.ts'
 import type { Connections } from './connections.ts'
 import { DEAD_MS } from './liveness.ts'
 
-/** One dead connection is seldom alone. */
+/** How many other connections are probed when one is found dead, since failures often share a cause. */
 const OTHERS_MAX = 16
-/** Longer, or an overloaded machine would close one, suspect the rest, and close those. */
+/** The timeout for probes of randomly chosen connections. It is long, so that overload causes no cascade of closes. */
 const OTHERS_MS = 3 * DEAD_MS
 
 export class ConnectionProbes {
   readonly #connections: Pick<Connections, 'to' | 'peers'>
   readonly #ping: (connection: Connection) => void
-  readonly #asked = new Map<Connection, number>()
+  readonly #deadlines = new Map<Connection, number>()
 
   constructor(connections: Pick<Connections, 'to' | 'peers'>, ping: (connection: Connection) => void) {
     this.#connections = connections
     this.#ping = ping
   }
 
-  /** Also probes its relay. */
-  probe(peer: string, now: number, patienceMs = DEAD_MS): void {
+  /** Probes the connection to a peer and, if it is relayed, also the connection to the relay. */
+  probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
     const connection = this.#connections.to(peer)
     const relay = relayOf(connection?.remoteAddr)
     for (const each of [connection, relay === null ? null : this.#connections.to(relay)])
-      if (each !== null) this.#ask(each, now + patienceMs)
+      if (each !== null) this.#startProbe(each, now + timeoutMs)
   }
 
   probeSome(now: number): void {
@@ -37,21 +38,21 @@ export class ConnectionProbes {
   }
 
   excuse(ms: number): void {
-    for (const [connection, until] of this.#asked) this.#asked.set(connection, until + ms)
+    for (const [connection, until] of this.#deadlines) this.#deadlines.set(connection, until + ms)
   }
 
-  /** Each is returned once. */
+  /** Returns the connections whose probe has timed out since the last call. */
   dead(now: number): Connection[] {
-    const late = [...this.#asked].filter(([{ status }, until]) => status !== 'open' || now >= until)
-    for (const [connection] of late) this.#asked.delete(connection)
+    const late = [...this.#deadlines].filter(([{ status }, until]) => status !== 'open' || now >= until)
+    for (const [connection] of late) this.#deadlines.delete(connection)
     return late.flatMap(([connection]) => (connection.status === 'open' ? [connection] : []))
   }
 
-  #ask(connection: Connection, until: number): void {
-    const before = this.#asked.get(connection)
-    this.#asked.set(connection, Math.min(before ?? until, until))
+  #startProbe(connection: Connection, until: number): void {
+    const before = this.#deadlines.get(connection)
+    this.#deadlines.set(connection, Math.min(before ?? until, until))
     if (before !== undefined) return
-    onNextBytes(connection, () => this.#asked.delete(connection))
+    onNextBytes(connection, () => this.#deadlines.delete(connection))
     this.#ping(connection)
   }
 }

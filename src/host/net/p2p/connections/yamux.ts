@@ -1,18 +1,18 @@
 /**
- * yamux with fewer window updates: like Go's, it waits until half of the window is used. One per data frame
- * was 40 % of an idle cluster's traffic.
+ * Configures yamux to send a window update only when half of the window is used, as the Go implementation does. One
+ * update per data frame made up 40 % of an idle cluster's traffic.
  */
 import type { Connection, Stream } from '@libp2p/interface'
 import { yamux } from '@libp2p/yamux'
 import { StreamState, YamuxStream } from '@libp2p/yamux/stream'
 
-/** 80 Mbit/s at 100 ms. A paused stream buffers as much, and ends at 4 MiB. */
+/** Allows 80 Mbit/s at a 100 ms round trip. A paused stream buffers a full window and is aborted at 4 MiB. */
 const WINDOW_BYTES_MAX = 1024 * 1024
 
 const INITIAL_WINDOW_BYTES = 256 * 1024
 
-/** An update also opens or accepts a stream, or is held back on purpose. */
-const IS_MORE = new Set([StreamState.Init, StreamState.SYNReceived, StreamState.Paused])
+/** In these states a window update also opens, accepts or pauses the stream, so yamux must handle it as usual. */
+const UNBATCHED_STATES = new Set([StreamState.Init, StreamState.SYNReceived, StreamState.Paused])
 
 interface StreamWindow {
   readonly state: StreamState
@@ -22,38 +22,36 @@ interface StreamWindow {
 
 const { sendWindowUpdate: update, sendResume: resume } = YamuxStream.prototype
 
-/** Changes the prototype: the muxer creates its streams itself. */
+/** Creates the yamux muxer. It modifies the stream prototype, because the muxer constructs its own streams. */
 export function frugalYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
-    if (IS_MORE.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
+    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
   }
-  // `resume()` first delivers the buffer. If the reader pauses again meanwhile, the original still opens the
-  // window, and up to 4 MiB pile up.
+  // `resume()` first delivers buffered data. If the reader pauses again during that, yamux would still open the window,
+  // and up to 4 MiB would accumulate.
   YamuxStream.prototype.sendResume = function (this: YamuxStream): void {
     if (this.readStatus !== 'paused') resume.call(this)
   }
-  // liveness.ts does it.
+  // yamux keepalives are off because liveness.ts detects dead connections.
   return yamux({ enableKeepAlive: false, streamOptions: { maxStreamWindowSize: WINDOW_BYTES_MAX } })
 }
 
-/**
- * The largest from the start: by itself it grows only within a few round trips, as measured on idle machines.
- */
+/** Sets a stream's receive window to the maximum. yamux grows it only if it fills within a few idle round trips. */
 export function widenWindow(stream: Stream): void {
   if (!(stream instanceof YamuxStream)) return
   Object.assign(stream, { recvWindow: WINDOW_BYTES_MAX })
   stream.sendWindowUpdate()
 }
 
-/** For relayed streams: hundreds may stall. */
+/** Stops a stream's window from growing. This bounds a relay's memory when hundreds of streams stall. */
 export function keepWindowSmall(stream: Stream): void {
   if (stream instanceof YamuxStream) Object.assign(stream, { maxStreamWindowSize: INITIAL_WINDOW_BYTES })
 }
 
 /**
- * 12 bytes each way, also through a relay. Cannot be cancelled, as an unexpected pong ends the connection.
- * Never settles if that ends first.
+ * Sends a yamux ping, which costs 12 bytes each way and also works through a relay. The ping cannot be cancelled,
+ * because an unexpected pong closes the connection. The promise never settles if the connection closes first.
  */
 export async function pingConnection(connection: Connection): Promise<void> {
   const { muxer } = connection as unknown as { readonly muxer: { ping(): Promise<number> } }

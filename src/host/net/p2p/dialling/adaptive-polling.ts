@@ -1,4 +1,4 @@
-/** Polls often only while there is work: each poll wakes the machine. */
+/** Polls frequently while there is work and rarely otherwise, to avoid needless CPU wakeups. */
 import { pollEvery } from '../../../base/shared-timer.ts'
 
 export interface AdaptivePolling {
@@ -6,30 +6,26 @@ export interface AdaptivePolling {
   stop(): void
 }
 
-/** @param round returns whether more is due soon */
-export function startAdaptivePolling(
-  round: () => boolean,
-  oftenMs: number,
-  seldomMs: number,
-): AdaptivePolling {
+/** Calls `round` repeatedly: after `busyMs` if it returned true (more work is due), and otherwise after `idleMs`. */
+export function startAdaptivePolling(round: () => boolean, busyMs: number, idleMs: number): AdaptivePolling {
   let isStopped = false
-  let isOften = true
+  let isBusy = true
   let stopWaiting = (): void => undefined
   const next = (hasWork: boolean): void => {
     stopWaiting()
     if (isStopped) return
-    isOften = hasWork
+    isBusy = hasWork
     const take = (): void => next(round())
     if (hasWork) {
-      const timer = setTimeout(take, oftenMs)
+      const timer = setTimeout(take, busyMs)
       stopWaiting = () => clearTimeout(timer)
-    } else stopWaiting = pollEvery(seldomMs, take)
+    } else stopWaiting = pollEvery(idleMs, take)
   }
   next(true)
   return {
     wake: () => {
-      // Repeated calls must not put the poll off.
-      if (!isOften) next(true)
+      // Leave a running fast timer alone, so that repeated wakeups cannot postpone the poll.
+      if (!isBusy) next(true)
     },
     stop: () => {
       isStopped = true

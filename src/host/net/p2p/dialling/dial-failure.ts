@@ -1,13 +1,14 @@
+/** Classifies libp2p dial errors and describes them for users. */
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { asError } from '../../../base/as-error.ts'
 
 export interface DialFailure {
-  /** self: this machine. refused: something without this network's token. other: another peer. */
+  /** What answered: this machine (self), a host without the token (refused), or a different peer ID (other). */
   readonly kind: 'self' | 'refused' | 'other' | 'unreachable'
   readonly text: string
 }
 
-const WORDS: Readonly<Record<string, string>> = {
+const DESCRIPTIONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
   EHOSTUNREACH: 'no route to host',
   ENETUNREACH: 'network unreachable',
@@ -20,7 +21,7 @@ const WORDS: Readonly<Record<string, string>> = {
 
 export function dialFailure(error: unknown): DialFailure {
   if (error instanceof AggregateError && error.errors.length > 0)
-    return mostTelling(error.errors.map(dialFailure))
+    return mostSpecific(error.errors.map(dialFailure))
   const { name, message } = asError(error)
   const code = errorCode(error) ?? name
   if (message.includes('dial self')) return { kind: 'self', text: 'this machine itself' }
@@ -28,11 +29,11 @@ export function dialFailure(error: unknown): DialFailure {
     return { kind: 'other', text: 'another peer answers there' }
   if (name === 'EncryptionFailedError')
     return { kind: 'refused', text: 'it does not know this network’s token' }
-  return { kind: 'unreachable', text: WORDS[code] ?? message.slice(0, 200) }
+  return { kind: 'unreachable', text: DESCRIPTIONS[code] ?? message.slice(0, 200) }
 }
 
-/** Where the dial got furthest. */
-function mostTelling(failures: readonly DialFailure[]): DialFailure {
+/** Picks the failure of the address at which the dial got furthest. */
+function mostSpecific(failures: readonly DialFailure[]): DialFailure {
   const found = (['refused', 'other', 'self'] as const)
     .map((kind) => failures.find((failure) => failure.kind === kind))
     .find((failure) => failure !== undefined)

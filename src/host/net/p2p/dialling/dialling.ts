@@ -29,7 +29,7 @@ export function startDialling(
   const self = swarm.peerId.toString()
   const targets = new PeerStore(self, connections.has, options.isInside)
   const redial = startRedial(swarm, connections, targets, options)
-  const twins = startCloneDetector(swarm)
+  const clones = startCloneDetector(swarm)
   swarm.addEventListener('peer:discovery', ({ detail }) => {
     redial.learn(detail.id.toString(), detail.multiaddrs.map(String))
   })
@@ -46,19 +46,19 @@ export function startDialling(
     postpone: redial.postpone,
     failing: redial.failing,
     heard: (peer, addresses) => {
-      if (peer === self) twins.seek(addresses)
+      if (peer === self) clones.seek(addresses)
       else redial.learn(peer, addresses, { answered: true })
     },
     dial: (peer, texts) => {
-      if (peer === self) return twins.seek(texts)
+      if (peer === self) return clones.seek(texts)
       redial.learn(peer, texts)
       redial.want(peer)
     },
     dialStranger: async (texts, ending) => {
-      const places = texts.flatMap((text) => readMultiaddr(text) ?? [])
+      const multiaddrs = texts.flatMap((text) => readMultiaddr(text) ?? [])
       try {
         const signal = AbortSignal.any([ending, AbortSignal.timeout(STRANGER_DIAL_MS)])
-        const { remotePeer } = await swarm.dial(places, { signal })
+        const { remotePeer } = await swarm.dial(multiaddrs, { signal })
         redial.learn(remotePeer.toString(), texts)
         return true
       } catch {
@@ -73,7 +73,7 @@ export function startDialling(
     },
     stop: () => {
       redial.stop()
-      twins.stop()
+      clones.stop()
     },
   }
 }

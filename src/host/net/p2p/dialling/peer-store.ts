@@ -1,10 +1,10 @@
-/** Peers' addresses: configured, from disk, and from other peers. */
+/** Stores peer addresses that come from the configuration, from disk and from other peers. */
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { ipOf, isOnLocalNetwork, peerIdOf, readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
 import type { IsClusterInternal } from '../addresses/cluster-internal.ts'
 import type { DialFailure } from './dial-failure.ts'
 
-/** A token holder can name any number. */
+/** Bounds the peer store, because anyone with the token can announce any number of peers. */
 const PEERS_MAX = 4_096
 const ADDRESSES_MAX = 16
 const FORGET_UNSEEN_MS = 10 * 60_000
@@ -14,28 +14,28 @@ export const WANTED_MS = 5 * 60_000
 
 interface StoredAddress {
   readonly address: Multiaddr
-  /** 0 if the last dial succeeded, or there was none. */
+  /** When the last dial of this address failed, or 0 if it succeeded or was never attempted. */
   failedAt: number
   toldAt: number
 }
 
 export interface StoredPeer {
-  /** Null for a configured address without a peer ID, until reached. */
+  /** The peer ID. For a configured address without one, it is null until the first connection. */
   peer: string | null
-  /** As configured: dialled for ever, and reported while it fails. Null if learnt. */
+  /** The address as configured, or null for a discovered peer. Configured addresses are retried forever. */
   readonly written: string | null
   readonly addresses: Map<string, StoredAddress>
   proven: string | null
   dialling: boolean
   nextAt: number
   connectedAt: number
-  /** Not reset by connections of less than 5 s. */
+  /** When the peer was lost. Connections that last less than 5 s do not reset this time. */
   absentSince: number
   wantedUntil: number
-  /** From disk: when this run started. */
+  /** When the peer was last connected. For a peer loaded from disk, this is the daemon's start time. */
   seenAt: number | null
   failure: DialFailure | null
-  /** The host name's IPs, when it last failed. */
+  /** The IP addresses to which the host name resolved at the last failed dial. */
   resolved: readonly string[]
   failingSince: Date | null
 }
@@ -69,7 +69,7 @@ export class PeerStore {
     return peer !== null && (peer === this.#self || this.#isConnected(peer))
   }
 
-  /** Then nothing is missing, as with a dual-stack machine's IPv6 at an IPv4-only site. */
+  /** Whether the same host is connected by another address, such as by IPv4 when its IPv6 is unreachable. */
   isHostConnected(target: StoredPeer): boolean {
     const hosts = hostsOf(target)
     return this.all().some(
@@ -107,13 +107,13 @@ export class PeerStore {
     return { target, isNew }
   }
 
-  /** Keeps the address, whatever the peer announces: behind a router, only others know it. */
+  /** Pins an address that worked, even if the peer does not announce it (it may not know its NAT address). */
   prove(peer: string, address: string): void {
     const target = this.#targets.get(peer)
     if (target?.addresses.has(address) === true) target.proven = address
   }
 
-  /** Works without any known address: others may be connected with the peer. */
+  /** Marks a peer as needed until the given time. No address is required, because a relay may reach the peer. */
   want(peer: string, until: number): readonly StoredPeer[] {
     if (peer === this.#self) return []
     const known = this.of(peer)
@@ -183,15 +183,15 @@ export class PeerStore {
 }
 
 /**
- * First what never failed or failed longest ago, then where the peer was last reached, own subnets, and the
- * newest report: many providers renumber a site every night.
+ * Orders a peer's addresses for dialling. Addresses that never failed or failed longest ago come first. Ties go to the
+ * last working address and local subnets, then to the newest, because many ISPs renumber a site every night.
  */
 export function dialOrder(target: StoredPeer): Multiaddr[] {
   const latest = latestOf(target)
   return [...target.addresses]
-    .map(([text, place]) => ({
-      ...place,
-      isFar: text !== target.proven && !isOnLocalNetwork(ipOf(place.address) ?? ''),
+    .map(([text, entry]) => ({
+      ...entry,
+      isFar: text !== target.proven && !isOnLocalNetwork(ipOf(entry.address) ?? ''),
       rank: latest.indexOf(text),
     }))
     .sort((a, b) => a.failedAt - b.failedAt || Number(a.isFar) - Number(b.isFar) || a.rank - b.rank)

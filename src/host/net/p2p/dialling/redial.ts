@@ -1,6 +1,6 @@
 /**
- * Keeps peers connected; libp2p dials only once. Pauses grow with the absence: after a minute, the peer is
- * found within eight seconds.
+ * Redials lost peers, because libp2p dials only once. The backoff grows with the length of the outage: a peer that was
+ * gone for a minute is found again within eight seconds.
  */
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
@@ -22,26 +22,26 @@ import {
 } from './peer-store.ts'
 
 const ROUND_MS = 250
-/** While all are connected. */
+/** The check interval while all known peers are connected directly. */
 const QUIET_ROUND_MS = 5_000
 const FORGET_MS = 60_000
-/** One that ends sooner was a rejection. */
-const FLEETING_MS = 5_000
-/** For two addresses that swallow packets, and a slow handshake at the third (swarm.ts). */
+/** A connection that closes sooner than this counts as rejected and does not reset the backoff. */
+const SHORT_LIVED_MS = 5_000
+/** Long enough for two addresses that drop packets and a slow handshake at a third (see swarm.ts). */
 const DIAL_TIMEOUT_MS = 20_000
 const PAUSE_MIN_MS = 500
 const PAUSE_MAX_MS = 10_000
-/** Nobody waits while the relayed one works. */
+/** The maximum backoff for direct dials to a peer that is already connected through a relay. */
 const RELAYED_PAUSE_MAX_MS = 60_000
-/** Of the absence. */
-const PAUSE_SHARE = 1 / 8
-/** Two dials a second in total cost less than 1 % of a core. */
+/** The redial delay as a fraction of the time for which the peer has been unreachable. */
+const BACKOFF_RATIO = 1 / 8
+/** Scales the maximum backoff with the number of lost peers, to two dials a second in total (under 1 % of a core). */
 const PAUSE_PER_TARGET_MS = 500
-/** Or both would dial when they find or lose each other. */
+/** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_WAITS_MS = 400
 const DIALS_AT_ONCE = 16
 const DIALS_BESIDE_RELAYED = 8
-/** A configured name leads here; DNS may change. */
+/** The retry delay for a configured address that leads to this machine itself. Its DNS record may change. */
 const SELF_PAUSE_MS = 10 * 60_000
 
 export interface FailingAddress {
@@ -53,10 +53,10 @@ export interface FailingAddress {
 }
 
 export interface Redial {
-  /** `answered`: it announced itself just now, so a dial will succeed. */
+  /** Adds addresses for a peer. `answered` means that the peer has just announced itself, so dial it now. */
   learn(peer: string, addresses: readonly string[], options?: { readonly answered?: boolean }): void
   remember(known: KnownPeer): void
-  /** Even if there are enough connections. */
+  /** Requests a connection to the peer, even if this node already has enough connections. */
   want(peer: string): void
   begin(): void
   postpone(peer: string, ms: number): void
@@ -78,7 +78,7 @@ export function startRedial(
     target.nextAt = Math.min(target.nextAt, at)
     rounds.wake()
   }
-  const courtesyTo = (peer: string): number => (self < peer ? 0 : LARGER_ID_WAITS_MS)
+  const tieBreakMs = (peer: string): number => (self < peer ? 0 : LARGER_ID_WAITS_MS)
 
   const dial = async (target: StoredPeer): Promise<void> => {
     target.dialling = true
@@ -96,9 +96,9 @@ export function startRedial(
 
   const dialAddresses = async (target: StoredPeer): Promise<Connection> => {
     const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
-    // A reinstalled machine has another peer ID.
+    // Dial configured addresses without a peer ID, because reinstalling a machine changes its ID.
     if (target.peer === null || target.written !== null) return await node.dial(dialOrder(target), { signal })
-    // Every machine with Docker has the same 172.17.0.1.
+    // Skip addresses that this machine also has, such as Docker's 172.17.0.1.
     const own = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
     const others = dialOrder(target).filter((address) => !own.has(address.toString()))
     if (others.length === 0) throw new Error('all its addresses are addresses of this machine too')
@@ -126,7 +126,7 @@ export function startRedial(
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
-    // The first comes last now: the others may have had no time left.
+    // Reverse the order for the next attempt, because the dial may have timed out before reaching the later addresses.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
@@ -150,7 +150,7 @@ export function startRedial(
     const absent = targets.all().filter((other) => !targets.isConnected(other)).length
     const max = targets.isConnected(target) ? RELAYED_PAUSE_MAX_MS : PAUSE_MAX_MS
     const longest = Math.max(max, absent * PAUSE_PER_TARGET_MS)
-    const pause = Math.min(Math.max((now - target.absentSince) * PAUSE_SHARE, PAUSE_MIN_MS), longest)
+    const pause = Math.min(Math.max((now - target.absentSince) * BACKOFF_RATIO, PAUSE_MIN_MS), longest)
     return pause * (0.75 + Math.random() / 2)
   }
 
@@ -159,7 +159,7 @@ export function startRedial(
     const isDue = ({ dialling, nextAt, addresses }: StoredPeer): boolean =>
       !dialling && nextAt <= now && addresses.size > 0
     const due = targets.all().filter(isDue)
-    // DNS may have changed.
+    // Retry configured addresses that led to this machine, because their DNS records may have changed.
     for (const target of due) if (target.peer === self) target.peer = null
     const absent = due.filter((target) => !isReached(target))
     const chosen = choosePeers(absent, {
@@ -193,7 +193,7 @@ export function startRedial(
     const learnt = targets.learn(peer, addresses)
     if (learnt === null || !(learnt.isNew || answered)) return
     if (answered) learnt.target.failure = null
-    sooner(learnt.target, performance.now() + courtesyTo(peer))
+    sooner(learnt.target, performance.now() + tieBreakMs(peer))
     round()
   }
 
@@ -207,7 +207,7 @@ export function startRedial(
         target.failingSince = null
       }
       if (connections.peers().length > 1) return
-      // The network is back, so nobody has to wait.
+      // The first connection suggests that the network is back, so cut the backoff short for all other peers.
       for (const target of targets.all()) {
         if (!targets.isConnected(target)) sooner(target, now + Math.random() * PAUSE_MIN_MS)
       }
@@ -216,9 +216,9 @@ export function startRedial(
       const now = performance.now()
       for (const target of targets.of(peer)) {
         target.seenAt = now
-        const isFleeting = now - target.connectedAt < FLEETING_MS
-        if (!isFleeting) target.absentSince = now
-        const pause = isFleeting ? pauseOf(target, now) : courtesyTo(peer) + Math.random() * 100
+        const isShortLived = now - target.connectedAt < SHORT_LIVED_MS
+        if (!isShortLived) target.absentSince = now
+        const pause = isShortLived ? pauseOf(target, now) : tieBreakMs(peer) + Math.random() * 100
         if (target.nextAt <= now) target.nextAt = now + pause
       }
       rounds.wake()
@@ -234,7 +234,7 @@ export function startRedial(
     want: (peer) => {
       const now = performance.now()
       for (const target of targets.want(peer, now + WANTED_MS)) {
-        // An unreachable peer keeps its pauses, however often somebody wants it.
+        // An unreachable peer keeps its backoff, no matter how often a connection is requested.
         if (target.failure === null) sooner(target, now)
       }
       round()
@@ -258,9 +258,9 @@ export function startRedial(
 }
 
 interface DialBudget<T> {
-  /** For connections that nobody asked for. */
+  /** How many more connections may be opened proactively. */
   readonly room: number
-  /** For dials to peers connected through a relay. */
+  /** How many direct dials may be made to peers that are already connected through a relay. */
   readonly relayedRoom: number
   readonly isRelayed: (target: T) => boolean
   readonly now: number
@@ -272,10 +272,10 @@ export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil'
 ): T[] {
   const isNamed = (target: T): boolean => target.written !== null || target.wantedUntil > now
   const away = absent.filter((target) => !isRelayed(target))
-  // Random, so that no part of a large network is isolated.
+  // Choose at random, so that no part of a large network becomes isolated.
   const others = shuffled(away.filter((target) => !isNamed(target))).slice(0, Math.max(room, 0))
   const relayed = shuffled(absent.filter(isRelayed)).slice(0, Math.max(relayedRoom, 0))
-  // After a power cut many are still off; those never tried may be on.
+  // Dial peers without a failed attempt first, because after a power cut the failed ones may still be off.
   const named = away.filter(isNamed).sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
   return [...named, ...others, ...relayed]
 }

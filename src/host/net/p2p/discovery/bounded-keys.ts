@@ -1,9 +1,9 @@
-/** Datastore keys, of which the oldest are evicted. */
+/** Tracks a bounded set of datastore keys, and evicts the oldest when the set is full. */
 import type { MemoryDatastore } from 'datastore-core/memory'
 
 export type DatastoreKey = Parameters<MemoryDatastore['put']>[0]
 
-/** libp2p stores less than 1 KiB, but others name the peer's addresses, up to 4 MiB of them. */
+/** The size limit of a peer entry. A normal one is under 1 KiB, but a remote peer can send 4 MiB of addresses. */
 export const PEER_BYTES_MAX = 4 * 1024
 
 export class BoundedKeys {
@@ -43,7 +43,7 @@ export class BoundedKeys {
     return this.#keys.has(text)
   }
 
-  /** Oldest first. */
+  /** Returns the keys that start with the prefix, oldest first. */
   below(prefix: string): DatastoreKey[] {
     const found: DatastoreKey[] = []
     for (const [text, key] of this.#keys) if (text.startsWith(prefix)) found.push(key)

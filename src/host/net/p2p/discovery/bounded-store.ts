@@ -1,4 +1,4 @@
-/** An in-memory datastore that other peers fill, so it evicts the oldest. */
+/** Provides an in-memory datastore that evicts its oldest entries, because remote peers can write to it. */
 import { MemoryDatastore } from 'datastore-core/memory'
 import type { BoundedKeys, DatastoreKey } from './bounded-keys.ts'
 

@@ -1,7 +1,7 @@
 /**
- * Finds a twin: a machine with this one's key, from a copied disk. libp2p takes it for this machine, and
- * never connects. So it is dialled here, and this process' own nonces tell the two apart. Only the key
- * completes the handshake.
+ * Detects a clone: another machine that has this machine's key because the disk was copied. libp2p never connects to
+ * its own peer ID, so this module dials the reported addresses. The handshake proves that the remote end has the key,
+ * and the handshake nonces distinguish a clone from this process.
  */
 
 import type { Libp2p } from '@libp2p/interface'
@@ -9,31 +9,31 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
 
-/** Well below the time after which a twin counts as gone. */
-const LOOK_MS = 10_000
-const PLACES_MAX = 16
-const PATIENCE = 3
+/** The interval for redialling a suspected clone. It is well below the time after which a clone counts as gone. */
+const PROBE_MS = 10_000
+const SUSPECTS_MAX = 16
+const FAILURES_MAX = 3
 
 export interface CloneDetector {
-  /** @param addresses where this machine's ID is reported */
+  /** Starts probing addresses that were announced with this machine's peer ID. */
   seek(addresses: readonly string[]): void
   stop(): void
 }
 
 export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>): CloneDetector {
-  const places = new Map<string, { readonly address: Multiaddr; vain: number }>()
-  const look = async (text: string): Promise<void> => {
-    const place = places.get(text)
-    if (place === undefined) return
-    const isThere = await node.dial(place.address, { signal: AbortSignal.timeout(LOOK_MS / 2) }).then(
+  const suspects = new Map<string, { readonly address: Multiaddr; vain: number }>()
+  const probe = async (text: string): Promise<void> => {
+    const suspect = suspects.get(text)
+    if (suspect === undefined) return
+    const hasOwnKey = await node.dial(suspect.address, { signal: AbortSignal.timeout(PROBE_MS / 2) }).then(
       () => false,
       (error: unknown) => isDialSelf(error),
     )
-    place.vain = isThere ? 0 : place.vain + 1
-    if (place.vain >= PATIENCE) places.delete(text)
+    suspect.vain = hasOwnKey ? 0 : suspect.vain + 1
+    if (suspect.vain >= FAILURES_MAX) suspects.delete(text)
   }
-  const stop = pollEvery(LOOK_MS, () => {
-    for (const text of places.keys()) void look(text)
+  const stop = pollEvery(PROBE_MS, () => {
+    for (const text of suspects.keys()) void probe(text)
   })
   return {
     seek: (addresses) => {
@@ -42,9 +42,9 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
         const address = readMultiaddr(text)
         const plain = address === null ? null : withoutPeerId(address)
         const key = plain?.toString() ?? ''
-        if (plain === null || own.has(key) || places.has(key) || places.size >= PLACES_MAX) continue
-        places.set(key, { address: plain, vain: 0 })
-        void look(key)
+        if (plain === null || own.has(key) || suspects.has(key) || suspects.size >= SUSPECTS_MAX) continue
+        suspects.set(key, { address: plain, vain: 0 })
+        void probe(key)
       }
     },
     stop,

@@ -1,15 +1,12 @@
-/**
- * libp2p's in-memory store for peers and the DHT, bounded, as any token holder or machine on the LAN can fill
- * it.
- */
+/** Provides libp2p's store for peers and DHT records. It is bounded, as any peer or LAN host can add entries. */
 import type { PeerId } from '@libp2p/interface'
 import { base32 } from 'multiformats/bases/base32'
 import { BoundedKeys, PEER_BYTES_MAX } from './bounded-keys.ts'
 import { BoundedStore } from './bounded-store.ts'
 
-/** At most 64 KiB each, one per cluster; normally there is one. */
+/** The limit on DHT records. Each cluster has one record of at most 64 KiB, so normally only one is stored. */
 export const RECORDS_MAX = 64
-/** About 1 KiB each, for several times the largest network. */
+/** The limit on peer entries, of about 1 KiB each. It is several times the largest supported network. */
 export const PEERS_MAX = 4_096
 
 const RECORDS = '/dht/record/'

@@ -1,6 +1,6 @@
 /**
- * muster's DHT, inside the private swarm. Any peer can overwrite a value, so validators check signatures, and
- * readers take several answers.
+ * Runs muster's DHT inside the libp2p private network. Any peer can overwrite a value, so validators check signatures
+ * and readers collect several answers.
  */
 import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
@@ -8,18 +8,18 @@ import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { DhtStore } from './dht-store.ts'
 
 const PROTOCOL = '/muster/kad/1.0.0'
-/** A newcomer gets no answers before its first self-query. */
+/** The first self-query runs early, because a new node's DHT lookups block until it has run. */
 const FIRST_SELF_QUERY_MS = 250
 /**
- * Connections fill the routing table anyway. With libp2p's five minutes, this was most of an idle network's
- * traffic.
+ * The DHT self-query interval. Connections fill the routing table anyway, and libp2p's default of five minutes caused
+ * most of an idle network's traffic.
  */
 const SELF_QUERY_MS = 30 * 60_000
 const REFRESH_MS = 60 * 60_000
-/** To recompute the nearest peers. With libp2p's five seconds, it took an eighth of an idle daemon's CPU. */
+/** How often the closest peers are recomputed. libp2p's default of 5 s took an eighth of an idle daemon's CPU time. */
 const NEAREST_MS = 5 * 60_000
 const INBOUND_STREAMS_MAX = 8
-/** One stale or lying peer must not decide. */
+/** A lookup waits for this many answers, so that one stale or malicious peer cannot decide the result. */
 const ANSWERS_WANTED = 5
 const ANSWERS_MAX = 16
 const LOOKUP_TIMEOUT_MS = 4_000
@@ -41,7 +41,7 @@ export function musterDht(
     protocol: PROTOCOL,
     clientMode: false,
     peerInfoMapper: passthroughMapper,
-    // With true, the first self-query finds nobody, and the next is far off.
+    // If this were true, the first self-query would run without peers, and the next one only much later.
     allowQueryWithZeroPeers: false,
     initialQuerySelfInterval: FIRST_SELF_QUERY_MS,
     querySelfInterval: SELF_QUERY_MS,
@@ -51,7 +51,7 @@ export function musterDht(
         const why = rules.fault(new TextDecoder().decode(key), value)
         if (why === null) return
         ports.count('network.dht.refused')
-        // libp2p does not name the sender, who can forge many.
+        // Throttle by reason, because libp2p does not identify the sender and forged records could flood the log.
         if (throttle.mayLog(why, performance.now())) ports.log('warn', 'network.dht.refused', { why })
         throw new Error(why)
       },
@@ -65,7 +65,7 @@ export function musterDht(
   }
 }
 
-/** libp2p has no options for these. */
+/** Lengthens two DHT refresh intervals through private fields, because libp2p has no options for them. */
 function slowDown(dht: KadDHT): void {
   const hidden: {
     readonly routingTableRefresh?: WithInterval
@@ -145,7 +145,7 @@ async function put(dht: KadDHT, key: string, value: Uint8Array, ended: AbortSign
   try {
     const signal = AbortSignal.any([ended, AbortSignal.timeout(PUT_TIMEOUT_MS)])
     for await (const event of dht.put(new TextEncoder().encode(key), value, { signal })) {
-      // Rejecting peers close the stream instead.
+      // A response means that the peer stored the value. A peer that rejects it closes the stream instead.
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'PUT_VALUE') takers += 1
     }
   } catch {
@@ -154,7 +154,7 @@ async function put(dht: KadDHT, key: string, value: Uint8Array, ended: AbortSign
   return takers
 }
 
-/** `get` returns only the best value, after asking every peer. */
+/** Collects the individual peers' answers, because `get` yields only its best value after asking every peer. */
 function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Array[]> {
   const values: Uint8Array[] = []
   return new Promise((resolve) => {
@@ -171,7 +171,7 @@ function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Ar
           if (values.length === ANSWERS_WANTED) resolve([...values])
         }
       } catch {
-        // What came is the answer.
+        // On timeout or error, return the values that have arrived so far.
       }
       resolve([...values])
     }

@@ -1,6 +1,6 @@
 /**
- * Sends mDNS out of every interface that may lead to other machines. multicast-dns uses only the default
- * route's (https://github.com/mafintosh/multicast-dns/issues/32).
+ * Sends mDNS on every interface that may lead to other machines. By itself, multicast-dns uses only the interface of
+ * the default route (https://github.com/mafintosh/multicast-dns/issues/32).
  */
 import { hostname, networkInterfaces } from 'node:os'
 import multicastDNS from 'multicast-dns'
@@ -27,17 +27,17 @@ export const ipv6Interfaces = (
   interfaces: Interfaces = networkInterfaces(),
 ): string[] =>
   Object.entries(interfaces).flatMap(([name, list = []]) => {
-    // With wireguard-go, the mesh has an fe80::/10 address too.
+    // Exclude the mesh interface by its IPv4 address, because with wireguard-go it also has an fe80::/10 address.
     const four = list.filter(({ family }) => family === 'IPv4')
     if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address))))
       return []
     return list.some(({ family, internal }) => family === 'IPv6' && !internal) ? [name] : []
   })
 
-/** When these change, mDNS must be reopened. */
+/** Lists the host name and the interface identities. The mDNS sockets must be reopened when the list changes. */
 export const interfaceLabels = (isInside: IsClusterInternal): string[] => [
   hostname(),
-  // A recreated interface has a new ifindex, and no multicast groups.
+  // Include the ifindex to detect a recreated interface, which has lost its multicast group memberships.
   ...[...ipv4Interfaces(isInside).keys(), ...ipv6Interfaces(isInside)].map(
     (name) => `${name} ${interfaceAttribute(name, 'ifindex')}`,
   ),
@@ -45,7 +45,7 @@ export const interfaceLabels = (isInside: IsClusterInternal): string[] => [
 
 export interface MulticastInterfaces {
   readonly four: readonly string[]
-  /** Names of interfaces without IPv4. */
+  /** The names of the interfaces that have only IPv6. */
   readonly six: readonly string[]
   readonly anySix: readonly string[]
 }
@@ -64,10 +64,10 @@ export function sendFromEach(
   send: (socket: multicastDNS.MulticastDNS, sent: () => void) => void,
 ): void {
   for (const address of addresses) {
-    // A socket bound to one address receives no multicast. This machine hears and answers its own packets, so
-    // one loopback copy is enough.
+    // These sockets only send, because a socket bound to one address receives no multicast. This machine answers its
+    // own packets, so only the first socket loops them back.
     const socket = multicastDNS({ interface: address, loopback: address === addresses[0] })
-    // The address may have just gone.
+    // Ignore send errors, because the address may just have been removed.
     socket.on('error', () => undefined)
     send(socket, () => socket.destroy())
   }

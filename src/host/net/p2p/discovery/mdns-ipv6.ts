@@ -1,8 +1,8 @@
-/** mDNS over IPv6. Always listens, but queries only without IPv4, or if nobody answers. */
+/** Opens the IPv6 mDNS socket. muster always listens on it, but queries only if IPv4 is missing or finds no peer. */
 import { createSocket } from 'node:dgram'
 import multicastDNS from 'multicast-dns'
 
-/** RFC 6762 §3. */
+/** The mDNS port and IPv6 multicast group (RFC 6762 §3). */
 export const MDNS_PORT = 5353
 const GROUP = 'ff02::fb'
 
@@ -10,7 +10,7 @@ export const mdnsGroupOn = (link: string) => ({ port: MDNS_PORT, address: `${GRO
 
 export function openIpv6Mdns(links: readonly string[]): multicastDNS.MulticastDNS {
   const socket = createSocket({ type: 'udp6', reuseAddr: true, ipv6Only: true })
-  // Otherwise multicast-dns joins the group on one interface only.
+  // Bind and join the multicast group ourselves, because multicast-dns would join on only one interface.
   const mdns = multicastDNS({
     socket,
     type: 'udp6',
@@ -19,7 +19,7 @@ export function openIpv6Mdns(links: readonly string[]): multicastDNS.MulticastDN
     bind: false,
     multicast: false,
   })
-  // The IPv4 socket reports a taken port.
+  // Ignore errors: the IPv4 socket already reports that the port is in use.
   mdns.on('error', () => undefined)
   socket.bind(MDNS_PORT, () => {
     socket.setMulticastLoopback(false)
@@ -28,7 +28,7 @@ export function openIpv6Mdns(links: readonly string[]): multicastDNS.MulticastDN
       try {
         socket.addMembership(GROUP, `::%${link}`)
       } catch {
-        // The interface has just gone, or its IPv6 has.
+        // The interface has just been removed, or IPv6 was disabled on it.
       }
     }
   })

@@ -1,4 +1,4 @@
-/** Explains why mDNS can find nobody. */
+/** Reports local conditions that prevent mDNS from finding other machines. */
 import { networkInterfaces } from 'node:os'
 import { MESH_INTERFACE } from '../../../../core/base/mesh-defaults.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -12,7 +12,7 @@ export function multicastProblem(
   listening: readonly string[],
   interfaces: Interfaces = networkInterfaces(),
 ): HostProblem | null {
-  // Node lists no card that lacks a link.
+  // Node's `networkInterfaces()` omits interfaces whose link is down.
   const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
     isVirtualInterface(name) || name === MESH_INTERFACE ? [] : list.filter(({ internal }) => !internal),
   )

@@ -1,6 +1,6 @@
 /**
- * Finds peers by mDNS. Everybody answers everybody, with three kilobytes per query at ten nodes. So a node
- * asks ever less, and in a large network only some answer.
+ * Discovers peers with mDNS. By default every node answers every query, which costs 3 kB per query with ten nodes.
+ * Queries therefore back off exponentially, and in a large network only some nodes answer.
  */
 import type { RemoteInfo } from 'node:dgram'
 import type { PeerDiscovery, Startable } from '@libp2p/interface'
@@ -12,29 +12,29 @@ import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
 import { type MulticastInterfaces, multicastInterfaces, sendFromEach } from './mdns-interfaces.ts'
 import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
 
-/** Disables libp2p's timer. */
+/** The longest possible timer interval, which in effect disables libp2p's own periodic queries. */
 const NEVER_MS = 2 ** 31 - 1
-/** When machines start together, the first query reaches nobody. */
+/** The first query is repeated quickly, because machines that start together may not be listening yet. */
 const FIRST_PAUSE_MS = 250
-/** Without peers, a query disturbs nobody. */
-const LONELY_PAUSE_MS = 5_000
-/** Newcomers ask by themselves. */
+/** The maximum query interval while this node has no peers. Unanswered queries cost little. */
+const NO_PEERS_PAUSE_MS = 5_000
+/** The maximum query interval once this node has peers. It can be long because new machines send their own queries. */
 const LAST_PAUSE_MS = 300_000
 const DUPLICATE_MS = 100
 const NAME_BYTES = 8
-/** One unfragmented datagram. */
+/** Limits an mDNS response to one unfragmented datagram. */
 const ANSWER_BYTES_MAX = 1_400
 const ANSWER_HEAD_BYTES = 13
-/** They know all others. */
+/** With this many peers, queries drop to the slowest rate, because those peers know all the other machines. */
 const ENOUGH_PEERS = 16
-/** With a hundred answers to each newcomer, reading them was most of the cost of forming. */
+/** The target number of responses per query. With a hundred, parsing them dominated the cost of forming a cluster. */
 const ANSWERS_WANTED = 6
 
 export interface MdnsDiscovery {
   begin(listener: MdnsListener): Promise<void>
-  /** For changed addresses. */
+  /** Reopens the sockets and queries again after this machine's addresses have changed. */
   renew(): Promise<void>
-  /** For a rotated token. */
+  /** Switches to the service tag of a new token after a rotation. */
   retag(tag: string): Promise<void>
   error(): Error | null
   end(): Promise<void>
@@ -47,23 +47,23 @@ interface MdnsListener {
   members(): number
 }
 
-const NOBODY: MdnsListener = {
+const NO_LISTENER: MdnsListener = {
   onPeer: () => undefined,
   peers: () => 0,
   isConnected: () => false,
   members: () => 0,
 }
 
-/** With few connections, a node has all who are on: those few must answer, or machines search for minutes. */
-export const shouldAnswer = (peers: number, members: number, dice: number): boolean =>
-  dice * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
+/** Decides randomly whether to answer a query. Few connections mean that few members are up, so more must answer. */
+export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
+  random * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
 
 export function nextPauseMs(pauseMs: number, peers: number): number {
   if (peers >= ENOUGH_PEERS) return LAST_PAUSE_MS
-  return Math.min(pauseMs * 2, peers === 0 ? LONELY_PAUSE_MS : LAST_PAUSE_MS)
+  return Math.min(pauseMs * 2, peers === 0 ? NO_PEERS_PAUSE_MS : LAST_PAUSE_MS)
 }
 
-/** @libp2p/mdns has no method to query now, so its socket is used. */
+/** Exposes the internal socket of @libp2p/mdns, which has no public method for sending a query on demand. */
 interface MdnsService extends PeerDiscovery, Startable {
   readonly mdns?: {
     query(question: MdnsQuestion): void
@@ -99,7 +99,7 @@ interface MdnsAnswer {
   readonly data: string
 }
 
-/** @libp2p/mdns names private addresses only, and machines on one switch may have none. */
+/** Adds the public addresses that @libp2p/mdns omits from a response. A LAN may have no private addresses. */
 export function withAllAddresses(
   answers: readonly MdnsAnswer[],
   own: readonly string[],
@@ -126,7 +126,7 @@ const questionFor = (tag: string): MdnsQuestion => ({ questions: [{ name: tag, t
 
 const bytesOf = ({ name, data }: MdnsAnswer): number => ANSWER_HEAD_BYTES + name.length + data.length
 
-/** libp2p does not start it; its owner does, once the node listens. */
+/** Creates the mDNS service. libp2p does not start it: the caller calls `begin` once the node is listening. */
 export function createMdnsDiscovery(
   tag: string,
   former: readonly string[],
@@ -157,11 +157,11 @@ class MdnsQuerier implements MdnsDiscovery {
   #service: MdnsService
   #tag: string
   /**
-   * For former tokens' tags, under which a machine that was off or reset looks for the network: it is let in,
-   * or told that its token is void.
+   * The services for the tags of old tokens. They let a machine that missed a rotation find the network, which then
+   * either admits the machine or rejects its token.
    */
   readonly #former = new Map<string, MdnsService>()
-  #listener = NOBODY
+  #listener = NO_LISTENER
   #pause = FIRST_PAUSE_MS
   #askedAt = 0
   #timer: NodeJS.Timeout | undefined
@@ -179,13 +179,13 @@ class MdnsQuerier implements MdnsDiscovery {
   async begin(listener: MdnsListener): Promise<void> {
     this.#listener = listener
     this.#running = true
-    await this.#ask()
+    await this.#startQuerying()
   }
 
   async renew(): Promise<void> {
     if (!this.#running) return
     await this.#stopAll()
-    if (this.#running) await this.#ask()
+    if (this.#running) await this.#startQuerying()
   }
 
   async retag(tag: string): Promise<void> {
@@ -193,7 +193,7 @@ class MdnsQuerier implements MdnsDiscovery {
     this.#former.set(this.#tag, this.#service)
     this.#tag = tag
     this.#service = this.#serviceFor(tag)
-    if (this.#running) await this.#ask()
+    if (this.#running) await this.#startQuerying()
   }
 
   #serviceFor(tag: string): MdnsService {
@@ -204,13 +204,13 @@ class MdnsQuerier implements MdnsDiscovery {
     return service
   }
 
-  /** Queries twice: one may be lost, or leave before there is a route. */
-  async #ask(): Promise<void> {
+  /** Queries now and again shortly afterwards, as the first query may be lost or sent before a route exists. */
+  async #startQuerying(): Promise<void> {
     clearTimeout(this.#timer)
     this.#pause = FIRST_PAUSE_MS
     await this.#open()
     clearTimeout(this.#timer)
-    if (this.#running) this.#plan()
+    if (this.#running) this.#scheduleQuery()
   }
 
   error(): Error | null {
@@ -231,8 +231,7 @@ class MdnsQuerier implements MdnsDiscovery {
 
   async #open(): Promise<void> {
     this.#error = null
-    // The kernel delivers unicast packets to the socket that was opened last, which must be the current
-    // tag's.
+    // Open the current tag's socket last, because the kernel delivers unicast packets to the newest socket.
     for (const [tag, service] of [...this.#former, [this.#tag, this.#service] as const]) {
       await service.start()
       this.#adapt(service, tag)
@@ -252,29 +251,28 @@ class MdnsQuerier implements MdnsDiscovery {
     for (const event of ['packet', 'query', 'response'])
       six.on(event, (...heard: readonly unknown[]) => mdns.emit(event, ...heard))
     this.#adapted.set(mdns, six)
-    this.#sift(mdns, tag)
-    this.#spread(mdns, six)
-    // The service has already queried, by IPv4's default route.
-    const ways = this.#own.ways()
-    if (ways.four.length > 1 || ways.six.length > 0) mdns.query(questionFor(tag))
+    this.#filterIncoming(mdns, tag)
+    this.#sendOnAllInterfaces(mdns, six)
+    // On startup the service queried only the IPv4 default route's interface, so query the others too.
+    const interfaces = this.#own.ways()
+    if (interfaces.four.length > 1 || interfaces.six.length > 0) mdns.query(questionFor(tag))
   }
 
   /**
-   * In a large cluster everyone hears each newcomer's queries and the many answers, at a millisecond each. So
-   * this skips connected peers' answers, and queries that others answer.
-   *
-   * After a query without any answer, all answer the next one: most members may be at other sites.
+   * Filters incoming mDNS packets, which cost a millisecond each and reach every node. Responses from connected peers
+   * are skipped, and only a random share of queries is answered. After an unanswered query, all nodes answer the next
+   * one, because most members may be at other sites.
    */
-  #sift(mdns: MdnsSocket, tag: string): void {
+  #filterIncoming(mdns: MdnsSocket, tag: string): void {
     let isAnswered = false
     let wasAnswered = false
     let askedAt = Number.NEGATIVE_INFINITY
-    /** This machine also hears itself. */
-    let asker = ''
+    /** The source of the last query. A machine also answers its own queries, which must not count. */
+    let querier = ''
     for (const read of mdns.listeners('response')) {
       mdns.removeListener('response', read)
       mdns.on('response', (packet, from) => {
-        if (from.address !== asker && packet.answers.some(({ name }) => name === tag)) isAnswered = true
+        if (from.address !== querier && packet.answers.some(({ name }) => name === tag)) isAnswered = true
         if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIn(data)))) read(packet, from)
       })
     }
@@ -283,11 +281,11 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
         const now = performance.now()
-        // Nobody can have answered yet a copy by the other IP version.
+        // A query this soon is a duplicate over the other IP version, so the first copy cannot have an answer yet.
         if (now - askedAt >= DUPLICATE_MS) wasAnswered = isAnswered
         askedAt = now
         isAnswered = false
-        asker = from.address
+        querier = from.address
         const { peers, members } = this.#listener
         if (!wasAnswered || shouldAnswer(peers(), members(), Math.random())) answer(packet, from)
       })
@@ -295,46 +293,47 @@ class MdnsQuerier implements MdnsDiscovery {
   }
 
   /**
-   * Answers also to the asker alone: some switches and access points lose multicast groups, and such a
-   * machine is heard, but hears nobody.
+   * Sends queries and responses on all interfaces. Responses also go to the querier by unicast, because some switches
+   * and access points lose group memberships, so that a machine can send multicast but not receive it.
    */
-  #spread(mdns: MdnsSocket, six: MulticastDNS): void {
-    let asker: RemoteInfo | null = null
+  #sendOnAllInterfaces(mdns: MdnsSocket, six: MulticastDNS): void {
+    let querier: RemoteInfo | null = null
     mdns.on('packet', (_, from) => {
-      asker = from
+      querier = from
     })
     const query = mdns.query.bind(mdns)
     const respond = mdns.respond.bind(mdns)
     mdns.query = (question) => {
-      const ways = this.#own.ways()
-      if (ways.four.length === 0) query(question)
-      sendFromEach(ways.four, (socket, sent) => socket.query(question, sent))
-      // The others may have IPv6 only.
+      const interfaces = this.#own.ways()
+      if (interfaces.four.length === 0) query(question)
+      sendFromEach(interfaces.four, (socket, sent) => socket.query(question, sent))
+      // If IPv4 has found no peers, query over IPv6 on all interfaces, because the peers may have only IPv6.
       const isUnheard = this.#pause > FIRST_PAUSE_MS && this.#listener.peers() === 0
-      for (const link of isUnheard ? ways.anySix : ways.six) six.query(question, mdnsGroupOn(link))
+      for (const link of isUnheard ? interfaces.anySix : interfaces.six)
+        six.query(question, mdnsGroupOn(link))
     }
     mdns.respond = (few) => {
       const answers = withAllAddresses(few, this.#own.addresses())
-      const ways = this.#own.ways()
-      if (ways.four.length === 0) respond(answers)
-      sendFromEach(ways.four, (socket, sent) => socket.respond([...answers], sent))
-      for (const link of ways.six) six.respond([...answers], mdnsGroupOn(link))
-      // Only in own subnets: the sender's address may be spoofed.
-      if (asker === null || !isOnLocalNetwork(asker.address)) return
-      if (asker.family === 'IPv6') six.respond([...answers], asker)
-      else respond(answers, asker)
+      const interfaces = this.#own.ways()
+      if (interfaces.four.length === 0) respond(answers)
+      sendFromEach(interfaces.four, (socket, sent) => socket.respond([...answers], sent))
+      for (const link of interfaces.six) six.respond([...answers], mdnsGroupOn(link))
+      // Send unicast responses only to local subnets, because the source address may be spoofed.
+      if (querier === null || !isOnLocalNetwork(querier.address)) return
+      if (querier.family === 'IPv6') six.respond([...answers], querier)
+      else respond(answers, querier)
     }
   }
 
-  #plan(): void {
+  #scheduleQuery(): void {
     const pause = this.#pause * (0.75 + Math.random() / 2)
     this.#timer = setTimeout(() => {
-      // Another node's query did the same job.
+      // Skip this query if another node sent one recently, because all nodes receive the responses.
       if (performance.now() - this.#askedAt >= this.#pause / 2) {
         this.#service.mdns?.query(questionFor(this.#tag))
       }
       this.#pause = nextPauseMs(this.#pause, this.#listener.peers())
-      this.#plan()
+      this.#scheduleQuery()
     }, pause)
   }
 }

@@ -1,4 +1,4 @@
-/** Keeps peers' addresses on disk, for a restart without mDNS or configured ones. */
+/** Saves peer addresses to disk, so that a restarted daemon finds its peers without mDNS or configured addresses. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -6,9 +6,9 @@ import { writeDurably } from '../../../base/files/durable-file.ts'
 import type { KnownPeer } from '../dialling/peer-store.ts'
 
 const FILE = 'peers.json'
-/** Gossip makes up for a lost minute. */
+/** How often peer addresses are saved. Gossip restores any updates that a crash loses. */
 const WRITE_MS = 60_000
-/** With an empty file, a restart finds nobody. */
+/** The first save happens early, because without the file a restarted daemon may find no peers. */
 const FIRST_WRITE_MS = 5_000
 
 const schema = z.array(
@@ -36,7 +36,7 @@ export function keepPeersFile(directory: string, known: () => readonly KnownPeer
       await writeDurably(join(directory, FILE), text)
       written = text
     } catch {
-      // The state store reports disk faults.
+      // Ignore write errors: the state store already reports disk problems.
     }
   }
   const first = setTimeout(() => void write(), FIRST_WRITE_MS)

@@ -1,8 +1,7 @@
 /**
- * Tells the core which connected peers are far away.
- *
- * A late pong proves nothing: a busy daemon may stall for a second. The kernel's TCP round trip must agree
- * (through a relay it knows one half), or a direct mesh path be slow, or pongs be late for minutes.
+ * Reports high-latency peers to the core. A slow ping alone proves nothing, because a busy daemon may stall for a
+ * second. It must be confirmed by the kernel's TCP round-trip time (which for a relayed connection covers only the hop
+ * to the relay), by a slow direct mesh path, or by slow pings over several minutes.
  */
 import type { Connection } from '@libp2p/interface'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
@@ -15,9 +14,9 @@ import type { RoundTrips } from './round-trips.ts'
 
 const NEAR_MS = 50
 const ROUND_MS = 30_000
-/** With late answers only. */
+/** A peer counts as distant after this many consecutive rounds in which slow pings are the only evidence. */
 const LATE_ROUNDS = 20
-/** The mesh measures between kernels, several times. */
+/** A slow mesh path needs fewer rounds of confirmation, because the peer's kernel answers those probes. */
 const LATE_ROUNDS_OF_MESH = 2
 
 export interface FarPeer {
@@ -40,38 +39,39 @@ interface FarPeersOptions {
 
 export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeersOptions): FarPeers {
   const far = new Map<string, number | null>()
-  /** Rounds that the kernel did not explain. */
+  /** For each peer, the number of consecutive slow rounds that the kernel's round-trip time did not confirm. */
   const late = new Map<string, number>()
-  let told = '[]'
+  let reported = '[]'
   let isStopped = false
 
   const report = (): void => {
     const list = [...far].map(([id, ms]) => ({ id: nodeId(id), ms }))
     const text = JSON.stringify(list)
-    if (text === told || isStopped) return
-    told = text
+    if (text === reported || isStopped) return
+    reported = text
     tell(list)
   }
   const note = (peer: string, ms: number): void => {
     const before = far.get(peer) ?? null
     if (ms <= NEAR_MS) far.delete(peer)
-    else if (before === null || isOther(before, ms)) far.set(peer, Math.round(ms))
+    else if (before === null || hasChanged(before, ms)) far.set(peer, Math.round(ms))
     report()
   }
 
-  /** At least how far, in milliseconds, or null. */
+  /** Returns a lower bound for the round-trip time in ms from the kernel's TCP statistics, or null if unknown. */
   const kernelDistance = async (connection: Connection, pingMs: number): Promise<number | null> => {
     const relay = relayOf(connection.remoteAddr)
     if (relay === null) return await kernelRoundTrip(connection)
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
-    // The rest is at most the relay's round trip to the peer, so the ends are at least the difference apart.
+    // The relay-to-peer hop takes at most ping minus our hop. By the triangle inequality, the difference between the
+    // two hops is a lower bound for the direct round trip.
     const leastMs = toRelayMs - (pingMs - toRelayMs)
     return leastMs > NEAR_MS ? leastMs : null
   }
 
-  const judge = async (peer: string, connection: Connection, pingMs: number): Promise<void> => {
+  const evaluate = async (peer: string, connection: Connection, pingMs: number): Promise<void> => {
     const byMesh = connection.direct ? null : meshMs(peer)
     const ms = byMesh ?? pingMs
     const proven = ms <= NEAR_MS ? ms : await kernelDistance(connection, pingMs)
@@ -84,15 +84,15 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
 
   const measure = async (peer: string): Promise<void> => {
     const connection = connections.to(peer)
-    if (connection !== null) await judge(peer, connection, await roundTrips.look(connection))
+    if (connection !== null) await evaluate(peer, connection, await roundTrips.look(connection))
   }
 
-  // The mesh measures these anyway.
-  const endLooks = pollEvery(ROUND_MS, () => {
+  // Re-evaluate periodically from the cached round-trip times, which the mesh needs anyway.
+  const stopPolling = pollEvery(ROUND_MS, () => {
     for (const peer of connections.peers()) {
       const connection = connections.to(peer)
       const ms = connection === null ? null : roundTrips.of(connection, performance.now())
-      if (connection !== null && ms !== null) void judge(peer, connection, ms)
+      if (connection !== null && ms !== null) void evaluate(peer, connection, ms)
     }
   })
 
@@ -109,7 +109,7 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     },
     stop: () => {
       isStopped = true
-      endLooks()
+      stopPolling()
     },
   }
 }
@@ -121,5 +121,5 @@ async function kernelRoundTrip({ direct, remoteAddr }: Connection): Promise<numb
     : null
 }
 
-/** Less is jitter. */
-const isOther = (before: number, now: number): boolean => Math.abs(now - before) > Math.max(before / 5, 10)
+/** Whether a round-trip time has changed by more than jitter. */
+const hasChanged = (before: number, now: number): boolean => Math.abs(now - before) > Math.max(before / 5, 10)

@@ -1,30 +1,28 @@
-/**
- * The kernel's round trips of TCP connections: kernels answer at once, busy daemons perhaps after a second.
- */
+/** Reads TCP round-trip times from the kernel. Unlike pings, they do not depend on how busy the peer's daemon is. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '../../../base/run-program.ts'
 import { toolEnvironment } from '../../mesh/network-tools.ts'
 
-const PATIENCE_MS = 5_000
-/** So that one run of `ss` serves all askers. */
+const TIMEOUT_MS = 5_000
+/** Requests are batched for this long, so that one run of `ss` serves them all. */
 const GATHER_MS = 250
 
 type KernelRoundTrips = ReadonlyMap<string, number>
 
 let running: Promise<KernelRoundTrips> | null = null
 
-/** The shortest in milliseconds, by remote `ip:port`. Empty without `ss`. */
+/** Returns the minimum round-trip time in ms for each remote `ip:port`. The map is empty if `ss` is missing. */
 export function kernelRoundTrips(): Promise<KernelRoundTrips> {
   running ??= sleep(GATHER_MS)
-    .then(look)
+    .then(readRoundTrips)
     .finally(() => {
       running = null
     })
   return running
 }
 
-async function look(): Promise<KernelRoundTrips> {
-  const options = { env: toolEnvironment(), isEnvWhole: true, timeoutMs: PATIENCE_MS } as const
+async function readRoundTrips(): Promise<KernelRoundTrips> {
+  const options = { env: toolEnvironment(), isEnvWhole: true, timeoutMs: TIMEOUT_MS } as const
   return roundTripsIn((await runProgram('ss', ['-Htin'], options)).stdout)
 }
 

@@ -1,12 +1,12 @@
-/** Measures round trips with pings, if asked. */
+/** Measures round-trip times on demand with pings, and caches them. */
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Busy machines answer late, so the shortest counts. */
-const KEPT = 4
-/** While samples differ. */
+/** The number of samples to keep. The minimum is used, because busy machines answer late. */
+const SAMPLES_MAX = 4
+/** The ping interval until the samples are stable. */
 const SOON_MS = 5_000
-/** Then only a router or provider changes something. */
-const REST_MS = 5 * 60_000
+/** The ping interval once the samples are stable, when only a routing change would alter them. */
+const STABLE_MS = 5 * 60_000
 const UNANSWERED_MS = 60_000
 
 const ANSWER_MS = 2_000
@@ -18,40 +18,40 @@ interface Samples {
   awaited: Promise<void> | null
 }
 
-export class RoundTrips<Way extends object> {
-  readonly #ping: (way: Way) => Promise<void>
-  readonly #known = new WeakMap<Way, Samples>()
+export class RoundTrips<Target extends object> {
+  readonly #ping: (target: Target) => Promise<void>
+  readonly #known = new WeakMap<Target, Samples>()
 
-  constructor(ping: (way: Way) => Promise<void>) {
+  constructor(ping: (target: Target) => Promise<void>) {
     this.#ping = ping
   }
 
-  /** At least 1. Starts a measurement when due, so ask again. */
-  of(way: Way, now: number): number | null {
-    const known = this.#knownOf(way, now)
-    if (now >= known.nextAt) void this.#measured(way, known)
+  /** Returns the cached round-trip time in ms (at least 1, null at first), and refreshes it in the background. */
+  of(target: Target, now: number): number | null {
+    const known = this.#knownOf(target, now)
+    if (now >= known.nextAt) void this.#measured(target, known)
     return known.told
   }
 
-  /** @returns the shortest of the last few; infinite if none came in time */
-  async look(way: Way): Promise<number> {
-    const known = this.#knownOf(way, performance.now())
-    await Promise.race([this.#measured(way, known), sleep(ANSWER_MS, undefined, { ref: false })])
+  /** Pings now and returns the minimum of the recent samples, or Infinity if there are none. */
+  async look(target: Target): Promise<number> {
+    const known = this.#knownOf(target, performance.now())
+    await Promise.race([this.#measured(target, known), sleep(ANSWER_MS, undefined, { ref: false })])
     return Math.min(...known.samples)
   }
 
-  #knownOf(way: Way, now: number): Samples {
-    const known = this.#known.get(way) ?? { samples: [], told: null, nextAt: now, awaited: null }
-    this.#known.set(way, known)
+  #knownOf(target: Target, now: number): Samples {
+    const known = this.#known.get(target) ?? { samples: [], told: null, nextAt: now, awaited: null }
+    this.#known.set(target, known)
     return known
   }
 
-  async #measured(way: Way, known: Samples): Promise<void> {
+  async #measured(target: Target, known: Samples): Promise<void> {
     const begunAt = performance.now()
-    known.awaited ??= this.#ping(way)
+    known.awaited ??= this.#ping(target)
       .then(
-        () => note(known, begunAt, performance.now()),
-        // The connection closes, or a firewall drops the mesh's packets.
+        () => addSample(known, begunAt, performance.now()),
+        // The ping failed because the connection is closing or a firewall drops mesh traffic.
         () => {
           known.nextAt = performance.now() + UNANSWERED_MS
         },
@@ -63,15 +63,15 @@ export class RoundTrips<Way extends object> {
   }
 }
 
-function note(known: Samples, begunAt: number, now: number): void {
+function addSample(known: Samples, begunAt: number, now: number): void {
   const sample = Math.max(1, Math.round(now - begunAt))
   known.samples.push(sample)
-  if (known.samples.length > KEPT) known.samples.shift()
+  if (known.samples.length > SAMPLES_MAX) known.samples.shift()
   const shortest = Math.min(...known.samples)
-  // Ignores jitter, for people and timers.
+  // Ignore jitter, so that displayed values and derived timeouts stay stable.
   if (known.told === null || differs(shortest, known.told)) known.told = shortest
-  const isSettled = known.samples.length === KEPT && !differs(sample, known.told)
-  known.nextAt = now + (isSettled ? REST_MS : SOON_MS)
+  const isSettled = known.samples.length === SAMPLES_MAX && !differs(sample, known.told)
+  known.nextAt = now + (isSettled ? STABLE_MS : SOON_MS)
 }
 
 const differs = (one: number, other: number): boolean => Math.abs(one - other) > Math.max(other / 2, 5)

@@ -1,13 +1,13 @@
-/** Decides when to switch to a better relay. Nothing passes meanwhile, so it must be clearly better. Pure. */
+/** Decides when to switch to another relay. Switching interrupts traffic, so the new relay must be clearly better. */
 
-/** The whole route must be shorter by both, or it would soon switch back. */
+/** A new route must be faster by both this ratio and this absolute margin, to prevent flapping. */
 const SHORTER_SHARE = 2 / 3
 const SHORTER_MS = 10
 const STEADY_MS = 60_000
-/** A relay that did not help. */
+/** How long to avoid a relay through which UDP did not work. */
 const AVOIDED_MS = 12 * 60 * 60_000
-/** After so many, one end's own firewall is likelier to block UDP. */
-const LEFT_FOR_UDP = 2
+/** Stop switching after UDP has failed through this many relays, because a local firewall is then the likely cause. */
+const UDP_SWITCHES_MAX = 2
 
 export interface RelayRoute {
   readonly relay: string
@@ -16,7 +16,7 @@ export interface RelayRoute {
 
 export class RelayComparison {
   #since: number | null = null
-  /** By relay: until when. */
+  /** Maps each avoided relay to the time at which it may be used again. */
   readonly #avoided = new Map<string, number>()
 
   next(
@@ -26,11 +26,11 @@ export class RelayComparison {
     now: number,
   ): string | null {
     for (const [other, until] of this.#avoided) if (until <= now) this.#avoided.delete(other)
-    const mayLeave = isOverTcp && this.#avoided.size < LEFT_FOR_UDP
-    const isBetter = (way: RelayRoute): boolean =>
-      mayLeave || (ms !== null && way.ms < ms * SHORTER_SHARE && way.ms <= ms - SHORTER_MS)
+    const mayLeave = isOverTcp && this.#avoided.size < UDP_SWITCHES_MAX
+    const isBetter = (route: RelayRoute): boolean =>
+      mayLeave || (ms !== null && route.ms < ms * SHORTER_SHARE && route.ms <= ms - SHORTER_MS)
     const [best] = others
-      .filter((way) => way.relay !== relay && !this.#avoided.has(way.relay) && isBetter(way))
+      .filter((route) => route.relay !== relay && !this.#avoided.has(route.relay) && isBetter(route))
       .toSorted((a, b) => a.ms - b.ms)
     this.#since = best === undefined ? null : (this.#since ?? now)
     if (best === undefined || this.#since === null || now - this.#since < STEADY_MS) return null

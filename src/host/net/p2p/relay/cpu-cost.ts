@@ -1,42 +1,42 @@
 /**
- * Estimates the CPU time of relaying a datagram: the thread's, divided by an interval's datagrams, as the
- * kernel updates it only some 250 times a second. Pure.
+ * Estimates the CPU time of relaying one datagram by averaging the thread's CPU time over an interval. A single
+ * datagram cannot be timed, because the kernel updates CPU time only about 250 times a second.
  */
 
-/** Dozens of the kernel's updates. */
-const LOOK_MS = 100
-/** With fewer, the daemon's other work dominates. */
+/** The sampling interval, which spans dozens of the kernel's CPU time updates. */
+const SAMPLE_MS = 100
+/** Intervals with fewer datagrams are ignored, because the daemon's other work dominates their CPU time. */
 const DATAGRAMS_MIN = 100
-/** A slow machine's; other work inflates the estimate. */
-const PRICE_MAX_MS = 0.2
-const PRICE_AT_FIRST_MS = 0.02
+/** Caps the estimate at the per-datagram cost on a slow machine, because unrelated work inflates measurements. */
+const COST_MAX_MS = 0.2
+const INITIAL_COST_MS = 0.02
 const WEIGHT = 1 / 8
 
 export class CpuCost {
   readonly #spentMs: () => number
-  #ms = PRICE_AT_FIRST_MS
+  #ms = INITIAL_COST_MS
   #datagrams = 0
-  #lookedAt = Number.NEGATIVE_INFINITY
-  #spentAtLook = 0
+  #sampledAt = Number.NEGATIVE_INFINITY
+  #spentAtSample = 0
 
   constructor(spentMs: () => number) {
     this.#spentMs = spentMs
   }
 
   next(now: number): number {
-    if (now - this.#lookedAt >= LOOK_MS) this.#look(now)
+    if (now - this.#sampledAt >= SAMPLE_MS) this.#sample(now)
     this.#datagrams += 1
     return this.#ms
   }
 
-  #look(now: number): void {
+  #sample(now: number): void {
     const spentMs = this.#spentMs()
-    if (this.#datagrams >= DATAGRAMS_MIN && now - this.#lookedAt < 2 * LOOK_MS) {
-      const seen = Math.min((spentMs - this.#spentAtLook) / this.#datagrams, PRICE_MAX_MS)
+    if (this.#datagrams >= DATAGRAMS_MIN && now - this.#sampledAt < 2 * SAMPLE_MS) {
+      const seen = Math.min((spentMs - this.#spentAtSample) / this.#datagrams, COST_MAX_MS)
       this.#ms += (seen - this.#ms) * WEIGHT
     }
     this.#datagrams = 0
-    this.#lookedAt = now
-    this.#spentAtLook = spentMs
+    this.#sampledAt = now
+    this.#spentAtSample = spentMs
   }
 }

@@ -1,37 +1,37 @@
-/** Limits how much a member relays, to a share of one CPU core. Pairs of machines take turns. */
+/** Limits relaying to a share of one CPU core, and serves waiting pairs of machines round-robin. */
 import { RateLimit } from '../../../base/rate-limit.ts'
 import { CpuCost } from './cpu-cost.ts'
 
-/** An idle one costs some kilobytes. */
+/** The maximum number of connections that one relay carries. An idle connection costs a few kilobytes. */
 export const RELAYED_MAX = 256
-/** CPU time; the relay's own heartbeats and votes need the rest. */
+/** The CPU time available for relaying. The rest is reserved for the machine's own heartbeats and votes. */
 const WORK_MS_PER_SECOND = 500
 const WORK_MS_AT_ONCE = 50
-/** Receiving costs as much, but cannot be measured. */
+/** The measured CPU time of a send is doubled, because receiving costs as much but cannot be measured. */
 const WORK_PER_SENDING = 2
-/** Always allowed, or heartbeats and votes would wait behind downloads. */
-const OWN_BYTES_PER_SECOND = 16 * 1024
-const OWN_BURST = 128 * 1024
+/** The bandwidth guaranteed to each pair of machines, so that heartbeats and votes do not wait behind downloads. */
+const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
+const GUARANTEED_BURST = 128 * 1024
 
 export interface RelayShare {
-  /** @returns whether more may follow at once; else after the next {@link turn} */
+  /** Accounts for relayed stream data. If this returns false, the caller must await {@link turn} to go on. */
   passed(bytes: number, sendingMs: number): boolean
   turn(): Promise<void>
-  /** Otherwise it is dropped, and its sender slows down. */
+  /** Whether a datagram fits the budget. If not, the caller drops it, which makes the sender slow down. */
   mayPass(bytes: number): boolean
 }
 
 export class RelayBudget {
   readonly #work = new RateLimit(WORK_MS_PER_SECOND, WORK_MS_AT_ONCE, performance.now())
   readonly #waiting = new Map<string, (() => void)[]>()
-  readonly #price: CpuCost
+  readonly #cost: CpuCost
 
   constructor(spentMs: () => number = threadMs) {
-    this.#price = new CpuCost(spentMs)
+    this.#cost = new CpuCost(spentMs)
   }
 
   share(pair: string): RelayShare {
-    const own = new RateLimit(OWN_BYTES_PER_SECOND, OWN_BURST, performance.now())
+    const own = new RateLimit(GUARANTEED_BYTES_PER_SECOND, GUARANTEED_BURST, performance.now())
     return {
       passed: (bytes, sendingMs) => {
         const now = performance.now()
@@ -45,9 +45,9 @@ export class RelayBudget {
         }),
       mayPass: (bytes) => {
         const now = performance.now()
-        const price = this.#price.next(now)
+        const cost = this.#cost.next(now)
         const mayPass = own.take(bytes, now) || this.#work.spend(0, now) === 0
-        if (mayPass) this.#work.spend(price, now)
+        if (mayPass) this.#work.spend(cost, now)
         return mayPass
       },
     }

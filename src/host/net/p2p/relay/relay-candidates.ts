@@ -1,12 +1,12 @@
-/** Chooses whom to ask to relay a connection. */
+/** Chooses the peers to ask to relay a connection. */
 import type { Connection } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import type { Connections } from '../connections/connections.ts'
 
 const RELAYS_ASKED = 4
 const NEAREST_ASKED = 2
-/** Then relays are equally near, and share the load. */
-const ALIKE_MS = 10
+/** Round-trip times are compared in buckets of this size, so that similarly close relays share the load. */
+const BUCKET_MS = 10
 
 export interface RelayNeighbours {
   readonly connections: Pick<Connections, 'to' | 'has' | 'direct' | 'peers'>
@@ -30,14 +30,15 @@ export function relayCandidates(
 }
 
 /**
- * Whom this machine could dial, others likely can. The nearest may not reach the peer, hence the random ones.
+ * Picks the nearest relays, plus others in case the nearest cannot reach the peer. Relays that this machine dialled are
+ * preferred, because the peer can probably dial them too.
  */
 export function rankRelays<R extends { readonly isDialled: boolean; readonly ms: number | null }>(
   relays: readonly R[],
 ): R[] {
-  const farness = ({ ms }: R): number => (ms === null ? Number.MAX_VALUE : Math.floor(ms / ALIKE_MS))
+  const latencyBucket = ({ ms }: R): number => (ms === null ? Number.MAX_VALUE : Math.floor(ms / BUCKET_MS))
   const ranked = relays.toSorted(
-    (a, b) => Number(b.isDialled) - Number(a.isDialled) || farness(a) - farness(b),
+    (a, b) => Number(b.isDialled) - Number(a.isDialled) || latencyBucket(a) - latencyBucket(b),
   )
   const nearest = ranked.slice(0, NEAREST_ASKED)
   const others = relays.filter((relay) => !nearest.includes(relay))

@@ -1,4 +1,4 @@
-/** Connects peers by relay if dialling fails, as between two routers: through a member, else a rendezvous. */
+/** Connects to peers that cannot be dialled (behind NAT, for example) through a member or a rendezvous server. */
 import { ipOf } from '../addresses/addresses.ts'
 import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
 import { startAdaptivePolling } from '../dialling/adaptive-polling.ts'
@@ -7,24 +7,24 @@ import type { Relay } from './relay.ts'
 import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 
 const ROUND_MS = 500
-/** By then a reachable peer is connected. */
+/** How long a direct dial gets before a relay is tried. A reachable peer is normally connected by then. */
 const HEAD_START_MS = 1_000
-/** A handshake takes seconds on a busy machine, and a relay would add three more. */
-const GREETING_MS = 10_000
-/** Or both would ask when they lose each other. */
+/** How long to wait for a direct handshake in progress. It can take seconds under load, and relaying adds more. */
+const HANDSHAKE_MS = 10_000
+/** The machine with the larger ID waits this much longer, so that both do not request a relay simultaneously. */
 const LARGER_ID_WAITS_MS = 1_500
 const PAUSE_MIN_MS = 1_000
 const PAUSE_MAX_MS = 30_000
-/** Of the absence. */
-const PAUSE_SHARE = 1 / 4
+/** The retry delay as a fraction of the time for which the peer has been unreachable. */
+const BACKOFF_RATIO = 1 / 4
 /**
- * Most of many are off, and one that starts looks for the others. With 50 away, relays are asked less than
- * once a second in total.
+ * Scales the maximum backoff with the number of unreachable peers. Most of those are off and will dial when they start.
+ * With 50 unreachable peers, relays get less than one request a second in total.
  */
 const PAUSE_PER_TARGET_MS = 5_000
-/** After a network split, both sides still run. */
+/** The absolute backoff limit. After a network partition no machine restarts, so only retries reconnect the sides. */
 const PAUSE_OF_MANY_MAX_MS = 5 * 60_000
-/** Kept unasked. In a large cluster, the relay would carry the square of the machines. */
+/** How many relayed connections a node opens proactively. Without a limit, relay load would grow quadratically. */
 export const RELAYED_KEPT = 8
 const AT_ONCE = 8
 
@@ -57,20 +57,20 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     nextAt.set(peer, now + pauseMs(now - absentSince, absent) * (0.75 + Math.random() / 2))
   }
 
-  /** A newcomer to a large cluster needs time to dial everyone. */
+  /** Whether the peer still awaits its first direct dial. In a large cluster, dialling all peers takes a while. */
   const waitsForItsDial = ({ addresses, dialling, failure }: StoredPeer): boolean =>
     addresses.size > 0 && !dialling && failure === null
 
-  const isArriving = ({ addresses }: StoredPeer): boolean =>
+  const isHandshaking = ({ addresses }: StoredPeer): boolean =>
     [...addresses.values()].some(({ address }) => isGreeting(ipOf(address) ?? ''))
 
   const isDue = (target: StoredPeer, now: number): target is StoredPeer & { readonly peer: string } => {
     const { peer, absentSince } = target
     if (peer === null || targets.isConnected(target) || isBlocked(peer) || waitsForItsDial(target))
       return false
-    const patience = HEAD_START_MS + (self < peer ? 0 : LARGER_ID_WAITS_MS)
-    if (now - absentSince < patience || (nextAt.get(peer) ?? 0) > now) return false
-    return now - absentSince >= GREETING_MS || !isArriving(target)
+    const delayMs = HEAD_START_MS + (self < peer ? 0 : LARGER_ID_WAITS_MS)
+    if (now - absentSince < delayMs || (nextAt.get(peer) ?? 0) > now) return false
+    return now - absentSince >= HANDSHAKE_MS || !isHandshaking(target)
   }
 
   const round = (): void => {
@@ -96,12 +96,12 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       return isAnyAway()
     },
     ROUND_MS,
-    // To notice in time who leaves.
+    // Even when idle, poll often enough to notice a lost peer by the time that a relay should be tried.
     HEAD_START_MS,
   )
 }
 
 export function pauseMs(absenceMs: number, absent: number): number {
   const longest = Math.min(Math.max(PAUSE_MAX_MS, absent * PAUSE_PER_TARGET_MS), PAUSE_OF_MANY_MAX_MS)
-  return Math.min(Math.max(absenceMs * PAUSE_SHARE, PAUSE_MIN_MS), longest)
+  return Math.min(Math.max(absenceMs * BACKOFF_RATIO, PAUSE_MIN_MS), longest)
 }

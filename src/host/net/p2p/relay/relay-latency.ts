@@ -1,4 +1,4 @@
-/** Tells a member's round trip to a peer, to compare whole routes before choosing a relay. */
+/** Asks a candidate relay for its round-trip time to a peer, so that routes can be compared end to end. */
 import type { Connection } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Connections } from '../connections/connections.ts'
@@ -30,8 +30,8 @@ export async function startRelayLatency({
   )
 
   return async (peer, through) => {
-    const word = await sendRequest(viaConnection(through), LATENCY_REQUEST, peer).catch(() => '')
-    const ms = Number.parseInt(word, 10)
+    const response = await sendRequest(viaConnection(through), LATENCY_REQUEST, peer).catch(() => '')
+    const ms = Number.parseInt(response, 10)
     return ms > 0 ? ms : null
   }
 }

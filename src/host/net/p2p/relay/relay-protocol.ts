@@ -1,7 +1,4 @@
-/**
- * The relay asks one end whether it takes a stream from the other, and splices the two. It sees ciphertext
- * only.
- */
+/** Implements the relay protocol: the relay offers a stream to the target peer, then splices the encrypted streams. */
 import type { Connection, Stream } from '@libp2p/interface'
 import { asError } from '../../../base/as-error.ts'
 import { keepWindowSmall } from '../connections/yamux.ts'
@@ -11,11 +8,11 @@ import { RELAYED_MAX, type RelayShare } from './relay-budget.ts'
 import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'
 import { closeTogether, splice } from './splice.ts'
 
-/** The first message names the opposite end. */
+/** In both relay protocols, the first message names the peer at the other end. */
 export const RELAY_PROTOCOL = '/muster/relay/1'
 export const RELAYED_PROTOCOL = '/muster/relayed/1'
 
-/** Any later release's word means no. */
+/** The response to a relay request. An unknown value from a newer release counts as a refusal. */
 type RelayAnswer = 'yes' | 'absent' | 'full' | 'no'
 type RelayRejection = Exclude<RelayAnswer, 'yes'>
 
@@ -27,7 +24,7 @@ export interface RelayTarget {
   readonly to: Connection
   readonly from: string
   readonly share: RelayShare
-  /** Nothing is relayed any more, or ever was. */
+  /** Called when relaying has ended or has failed to start. */
   ended(): void
 }
 
@@ -58,7 +55,7 @@ export async function relayStream(
   })
 }
 
-/** After yes, the returned function owns the stream. @returns whether it was yes */
+/** Answers a relay request. `decide` returns a rejection, or a function that takes over the accepted stream. */
 export async function acceptOrReject(
   stream: Stream,
   decide: (asked: TypedStream, signal: AbortSignal) => Promise<RelayRejection | (() => void)>,
@@ -77,7 +74,7 @@ export async function acceptOrReject(
   }
 }
 
-/** @throws RelayRefusedError if the relay cannot help, others if it is silent */
+/** Opens a relayed stream. Throws RelayRefusedError if the relay refuses, and other errors if it does not answer. */
 export async function requestRelay(name: string, through: Connection, streamsMax: number): Promise<Stream> {
   const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
   const { answer, conversation } = await startRequest(viaConnection(through), kind, name)

@@ -1,6 +1,6 @@
 /**
- * Replaces a connection's relay: a rendezvous by any member that reaches both ends, a member as
- * better-relay.ts decides.
+ * Moves relayed connections to better relays. Any member that reaches both ends replaces a rendezvous server, and
+ * better-relay.ts decides when one member replaces another.
  */
 import type { Connection } from '@libp2p/interface'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
@@ -12,11 +12,11 @@ import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 import { relayOf } from './relayed-connection.ts'
 
 const ROUND_MS = 5_000
-/** With the same members connected, the answers stay. */
+/** The maximum backoff for asking members to relay. Their answers rarely change while the same ones are connected. */
 const PAUSE_MAX_MS = 5 * 60_000
-const LOOK_MS = 30_000
-/** With a few small requests for each peer. */
-const LOOKED_AT = 8
+const COMPARE_MS = 30_000
+/** How many relayed peers are re-evaluated per round. Each costs a few small requests. */
+const COMPARED_MAX = 8
 
 interface ReplaceRelaysOptions extends RelayNeighbours {
   readonly self: string
@@ -29,7 +29,7 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
   const ending = new AbortController()
   const comparisons = new Map<string, RelayComparison>()
 
-  const take = (peer: string, through: Connection): Promise<boolean> =>
+  const switchTo = (peer: string, through: Connection): Promise<boolean> =>
     relay.connect(peer, through).then(
       () => true,
       () => false,
@@ -39,10 +39,10 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
 
   const byMember = async (peer: string): Promise<void> => {
     for (const through of relayCandidates(peer, options))
-      if ((await take(peer, through)) || ending.signal.aborted) return
+      if ((await switchTo(peer, through)) || ending.signal.aborted) return
   }
 
-  const wayBy = async (through: Connection, peer: string): Promise<RelayRoute | null> => {
+  const routeVia = async (through: Connection, peer: string): Promise<RelayRoute | null> => {
     const [near, far] = [roundTripOf(through), await relay.latencyFrom(peer, through)]
     return near === null || far === null ? null : { relay: through.remotePeer.toString(), ms: near + far }
   }
@@ -51,27 +51,27 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
     const own = connections.direct(current)
     const others = relayCandidates(peer, options).filter((through) => through !== own)
     if (others.length === 0) return
-    const ways = await Promise.all([own, ...others].map((through) => through && wayBy(through, peer)))
+    const routes = await Promise.all([own, ...others].map((through) => through && routeVia(through, peer)))
     const [now, comparison] = [performance.now(), comparisons.get(peer) ?? new RelayComparison()]
     comparisons.set(peer, comparison)
-    const known = ways.filter((way) => way !== null)
-    const ms = known.find((way) => way.relay === current)?.ms ?? null
+    const known = routes.filter((route) => route !== null)
+    const ms = known.find((route) => route.relay === current)?.ms ?? null
     const next = comparison.next({ relay: current, ms }, known, isOverTcp(peer), now)
     const through = next === null ? null : connections.direct(next)
-    if (through !== null) await take(peer, through)
+    if (through !== null) await switchTo(peer, through)
   }
 
-  const look = async (): Promise<void> => {
+  const compareSome = async (): Promise<void> => {
     const peers = relayed()
     for (const peer of comparisons.keys()) if (!peers.includes(peer)) comparisons.delete(peer)
-    for (const peer of shuffled(peers).slice(0, LOOKED_AT)) {
+    for (const peer of shuffled(peers).slice(0, COMPARED_MAX)) {
       const current = relayTo(peer)
       if (current !== null && current !== RENDEZVOUS) await compare(peer, current)
     }
   }
 
-  const live = async (): Promise<void> => {
-    let [lastMembers, pauseMs, askedAt, lookedAt] = ['', ROUND_MS, 0, 0]
+  const run = async (): Promise<void> => {
+    let [lastMembers, pauseMs, askedAt, comparedAt] = ['', ROUND_MS, 0, 0]
     for (;;) {
       await coalescedSleep(ROUND_MS, ending.signal)
       if (ending.signal.aborted) return
@@ -84,11 +84,11 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
         askedAt = now
         for (const peer of relayed()) if (relayTo(peer) === RENDEZVOUS) await byMember(peer)
       }
-      if (now - lookedAt < LOOK_MS) continue
-      lookedAt = now
-      await look()
+      if (now - comparedAt < COMPARE_MS) continue
+      comparedAt = now
+      await compareSome()
     }
   }
-  live().catch(() => undefined)
+  run().catch(() => undefined)
   return () => ending.abort()
 }

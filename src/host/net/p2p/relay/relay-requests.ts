@@ -1,10 +1,10 @@
-/** Requests to a relay: a name, answered with a word. */
+/** Defines the format of requests to a relay: a peer name as the request, and a short string as the response. */
 import { peerIdFromString } from '@libp2p/peer-id'
 import * as z from 'zod'
 import type { RequestType } from '../streams/request-response.ts'
 import { textCodec } from '../streams/typed-stream.ts'
 
-/** The relay may have to ask the other end. */
+/** The timeout for a relay request. It includes the time that the relay needs to ask the target peer. */
 export const ANSWER_MS = 4_000
 const FRAME_BYTES_MAX = 128
 

@@ -1,9 +1,9 @@
 /**
- * Connects peers that cannot dial each other, through any member that reaches both. The usual handshake
- * follows, so the relay sees ciphertext only, and blocked peers stay out.
+ * Connects peers that cannot dial each other through any member that reaches both. The normal handshake runs end to
+ * end, so the relay sees only ciphertext and blocked peers are still rejected.
  *
- * Not by @libp2p/circuit-relay-v2 (4.2.13, `createLimitedRelay`), which reads from one end whether or not the
- * other takes it: without its limit of 128 KiB, a fast sender fills the relay's memory.
+ * @libp2p/circuit-relay-v2 is not used because it has no backpressure (4.2.13, `createLimitedRelay`): without its 128
+ * KiB data limit, a fast sender fills the relay's memory.
  */
 import type { Connection, Stream, Upgrader } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
@@ -41,7 +41,7 @@ import { RelayedConnection, relayedAddress, relayOf, rendezvousAddress } from '.
 const STREAMS_MAX = 64
 const UPGRADE_MS = 10_000
 
-/** No member, but it reaches this network's machines. */
+/** A rendezvous server used as a relay. It is not a cluster member, but the machines keep connections to it. */
 export interface RendezvousRelay {
   readonly isOpen: boolean
   reach(peer: string): Promise<Stream>
@@ -50,12 +50,12 @@ export interface RendezvousRelay {
 
 export interface Relay {
   connect(peer: string, through: Connection | null): Promise<void>
-  useRendezvous(outsider: RendezvousRelay): void
+  useRendezvous(rendezvous: RendezvousRelay): void
   readonly hasRendezvous: boolean
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
   latencyFrom(peer: string, through: Connection): Promise<number | null>
   relayTicket(peer: string): Promise<RelayTicket | null>
-  listen(places: readonly Multiaddr[]): Promise<void>
+  listen(listeners: readonly Multiaddr[]): Promise<void>
   problems(): readonly HostProblem[]
   stop(): void
 }
@@ -75,10 +75,10 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   let carried = 0
   const udpRelay = new UdpRelay({ allowance, perOwner: STREAMS_MAX, isBlocked, count })
   let sockets: UdpRelaySockets | null = null
-  let outsider: RendezvousRelay | null = null
+  let rendezvous: RendezvousRelay | null = null
 
-  /** As the relay. */
-  const carry = async (stream: Stream, from: Connection): Promise<void> => {
+  /** Handles a request to act as the relay between two peers. */
+  const serveRelay = async (stream: Stream, from: Connection): Promise<void> => {
     const isCarried = await relayStream(stream, (asked) => {
       const to = from.direct ? connections.direct(peerIdFromString(asked).toString()) : null
       if (to === null) return 'absent'
@@ -97,8 +97,8 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
     if (isCarried) count('network.relay.carried')
   }
 
-  /** As the other end: like an incoming TCP connection. */
-  const take = async (stream: Stream, relay: Connection): Promise<void> => {
+  /** Accepts a stream that a relay offers, and treats it like an incoming TCP connection. */
+  const acceptRelayed = async (stream: Stream, relay: Connection): Promise<void> => {
     await acceptOrReject(stream, async (offered, signal) => {
       const peer = await offered.receive(peerIdSchema, signal)
       if (!relay.direct || isBlocked(relay.remotePeer.toString()) || isBlocked(peer)) return 'no'
@@ -119,11 +119,11 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
     }
   }
 
-  await node.handle(RELAY_PROTOCOL, carry, {
+  await node.handle(RELAY_PROTOCOL, serveRelay, {
     maxInboundStreams: STREAMS_MAX,
     maxOutboundStreams: STREAMS_MAX,
   })
-  await node.handle(RELAYED_PROTOCOL, take, {
+  await node.handle(RELAYED_PROTOCOL, acceptRelayed, {
     maxInboundStreams: RELAYED_MAX,
     maxOutboundStreams: RELAYED_MAX,
   })
@@ -142,24 +142,24 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   const relay: Relay = {
     relayTicket: async (peer) => {
       const relay = relayOf(connections.to(peer)?.remoteAddr)
-      if (relay === RENDEZVOUS && outsider !== null) return await outsider.relayTicket(peer)
+      if (relay === RENDEZVOUS && rendezvous !== null) return await rendezvous.relayTicket(peer)
       const through = relay === null ? null : connections.direct(relay)
       return through && (await requestTicket(peer, through))
     },
     latencyFrom,
     upgradeStream,
-    useRendezvous: (employed) => {
-      outsider = employed
+    useRendezvous: (client) => {
+      rendezvous = client
     },
     get hasRendezvous() {
-      return outsider?.isOpen ?? false
+      return rendezvous?.isOpen ?? false
     },
-    listen: async (places) => {
-      sockets = await openUdpRelaySockets(places, { relay: udpRelay, count })
+    listen: async (listeners) => {
+      sockets = await openUdpRelaySockets(listeners, { relay: udpRelay, count })
     },
     problems: () => sockets?.problems ?? [],
     stop: () => {
-      detours.stop()
+      dialling.stop()
       endReplacements()
       sockets?.close()
     },
@@ -167,13 +167,13 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
       if (through !== null) {
         const address = relayedAddress(through.remotePeer.toString(), peer)
         await upgrade(await requestRelay(peer, through, STREAMS_MAX), address)
-      } else if (outsider !== null) {
-        await upgradeStream(await outsider.reach(peer), peer)
+      } else if (rendezvous !== null) {
+        await upgradeStream(await rendezvous.reach(peer), peer)
       }
     },
   }
-  const around = { ...options, self: node.peerId.toString(), relay }
-  const detours = startRelayDialling(around)
-  const endReplacements = replaceRelays(around)
+  const context = { ...options, self: node.peerId.toString(), relay }
+  const dialling = startRelayDialling(context)
+  const endReplacements = replaceRelays(context)
   return relay
 }

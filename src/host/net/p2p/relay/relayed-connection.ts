@@ -1,17 +1,17 @@
-/** A relayed stream instead of a TCP connection, with the same handshake. */
+/** Adapts a relayed stream so that libp2p can run its normal handshake over it, as over a TCP connection. */
 import type { AbortOptions, Stream } from '@libp2p/interface'
 import { AbstractMultiaddrConnection, type SendResult } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 
-/** Without an IP: the relay's would seem the peer's. */
+/** Builds a relayed connection's address. It omits the relay's IP, which would be mistaken for the peer's. */
 export const relayedAddress = (relay: string, peer: string): Multiaddr =>
   multiaddr(`/p2p/${relay}/p2p-circuit/p2p/${peer}`)
 
 export const rendezvousAddress = (peer: string | null): Multiaddr =>
   multiaddr(peer === null ? '/p2p-circuit' : `/p2p-circuit/p2p/${peer}`)
 
-/** A member, or {@link RENDEZVOUS}; null if the address is direct. */
+/** Returns the relay in an address: a member's peer ID or {@link RENDEZVOUS}, or null for a direct address. */
 export function relayOf(address: Multiaddr | undefined): string | null {
   const [isRelayed, relay = RENDEZVOUS] =
     /(?:\/p2p\/([^/]+))?\/p2p-circuit/.exec(address?.toString() ?? '') ?? []
@@ -25,7 +25,7 @@ export class RelayedConnection extends AbstractMultiaddrConnection {
     super({ remoteAddr, direction: stream.direction, log: stream.log.newScope('relayed') })
     this.#stream = stream
     stream.addEventListener('message', ({ data }) => this.onData(data))
-    // The stream below must really have room: see `drained` in backpressure.ts.
+    // Forward `drain` only if the underlying stream is really writable (see `drained` in backpressure.ts).
     const pass = (): void => {
       if (!stream.writableNeedsDrain) this.onMuxerDrain()
     }

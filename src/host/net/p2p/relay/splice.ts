@@ -1,4 +1,4 @@
-/** Joins two streams in a relay. Reads neither faster than the other takes it, nor beyond the budget. */
+/** Pipes two streams into each other on a relay, with backpressure and within the relay's budget. */
 import type { Stream } from '@libp2p/interface'
 import { asError } from '../../../base/as-error.ts'
 import { drained } from '../streams/backpressure.ts'
@@ -15,13 +15,13 @@ export function closeTogether(one: Stream, other: Stream): void {
   follow(other, one)
 }
 
-/** Call {@link closeTogether} first. */
+/** Forwards data in both directions. Call {@link closeTogether} first, so that errors propagate. */
 export function splice(one: Stream, other: Stream, share: RelayShare): void {
-  carry(one, other, share)
-  carry(other, one, share)
+  forward(one, other, share)
+  forward(other, one, share)
 }
 
-function carry(from: Stream, to: Stream, share: RelayShare): void {
+function forward(from: Stream, to: Stream, share: RelayShare): void {
   const fail = (error: unknown): void => to.abort(asError(error))
   const wait = async (mayGoOn: boolean): Promise<void> => {
     await drained(to, STALL_MS)

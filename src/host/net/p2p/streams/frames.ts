@@ -1,23 +1,20 @@
-/**
- * Length-prefixed frames, for all protocols but tunnel-frames.ts, whose datagrams cannot wait. Whoever is
- * faster waits.
- */
+/** Reads and writes length-prefixed frames with backpressure. Only tunnels use other framing (tunnel-frames.ts). */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Stream } from '@libp2p/interface'
 import { type LengthPrefixedStream, lpStream } from '@libp2p/utils'
 import { varint } from 'multiformats'
 import { drained } from './backpressure.ts'
 
-/** At 64 kbit/s, a frame of 64 KiB takes eight seconds. */
+/** A write fails after this long without progress. At 64 kbit/s, a frame of 64 KiB takes eight seconds. */
 const STALL_MS = 30_000
-/** So many bytes are a length of 2⁵⁶. */
+/** The maximum size of the varint length prefix. Eight bytes encode lengths up to 2⁵⁶. */
 const LENGTH_BYTES_MAX = 8
-/** May still arrive after a pause (yamux.ts). */
+/** One yamux window of data may still arrive after the stream is paused (see yamux.ts). */
 const WINDOW_BYTES_MAX = 1024 * 1024
 
 export interface FrameLimits {
   readonly frameBytesMax: number
-  /** Then the peer has to wait. By default, a few frames. */
+  /** The stream is paused once this many unread bytes are buffered. The default is two frames. */
   readonly waitingBytesMax?: number
   readonly stallMs?: number
 }
@@ -36,7 +33,7 @@ export class Frames {
   readonly stream: Stream
   readonly #bytes: LengthPrefixedStream<Stream>
   readonly #limits: FrameLimits
-  #waiting = 0
+  #buffered = 0
 
   constructor(stream: Stream, limits: FrameLimits) {
     this.stream = stream
@@ -44,26 +41,26 @@ export class Frames {
     this.#bytes = lpStream(stream, {
       maxDataLength: limits.frameBytesMax,
       maxLengthLength: LENGTH_BYTES_MAX,
-      maxBufferSize: this.#most + WINDOW_BYTES_MAX,
+      maxBufferSize: this.#highWaterMark + WINDOW_BYTES_MAX,
       lengthDecoder: (bytes) => {
-        // A RangeError asks for one more byte, so an endless length would be read for ever.
+        // lpStream treats the decoder's RangeError as "need more bytes", so it would read an endless prefix forever.
         if (bytes.byteLength > LENGTH_BYTES_MAX) throw new FrameError('malformed')
         return varint.decode(bytes.subarray())[0]
       },
     })
-    stream.addEventListener('message', this.#came)
+    stream.addEventListener('message', this.#onMessage)
   }
 
   async read(signal?: AbortSignal): Promise<Uint8Array> {
     const frame = await this.#bytes.read(signal && { signal }).catch((error: Error) => {
-      throw asFrameError(error, this.#waiting > 0)
+      throw asFrameError(error, this.#buffered > 0)
     })
-    this.#waiting -= varint.encodingLength(frame.byteLength) + frame.byteLength
+    this.#buffered -= varint.encodingLength(frame.byteLength) + frame.byteLength
     this.#resume()
     return frame.subarray()
   }
 
-  /** The stream's window fills, and then the peer has to wait. */
+  /** Stops reading for a while, which throttles the peer once the stream's window is full. */
   async rest(ms: number): Promise<void> {
     this.#pause()
     await sleep(ms)
@@ -85,33 +82,34 @@ export class Frames {
     await writeFrame(this.stream, bytes, this.#limits.stallMs)
   }
 
-  /** What was not read yet is in it again. */
+  /** Returns the underlying stream, with any unread bytes pushed back into it. */
   unwrap(): Stream {
-    this.stream.removeEventListener('message', this.#came)
+    this.stream.removeEventListener('message', this.#onMessage)
     return this.#bytes.unwrap()
   }
 
-  get #least(): number {
+  get #lowWaterMark(): number {
     return this.#limits.frameBytesMax + LENGTH_BYTES_MAX
   }
 
-  get #most(): number {
-    return Math.max(this.#limits.waitingBytesMax ?? 0, 2 * this.#least)
+  get #highWaterMark(): number {
+    return Math.max(this.#limits.waitingBytesMax ?? 0, 2 * this.#lowWaterMark)
   }
 
-  readonly #came = ({ data }: { readonly data: { readonly byteLength: number } }): void => {
-    this.#waiting += data.byteLength
-    if (this.#waiting > this.#most) this.#pause()
+  readonly #onMessage = ({ data }: { readonly data: { readonly byteLength: number } }): void => {
+    this.#buffered += data.byteLength
+    if (this.#buffered > this.#highWaterMark) this.#pause()
   }
 
   #pause(): void {
     if (this.stream.status === 'open' && this.stream.readStatus === 'readable') this.stream.pause()
   }
 
-  /** The rest of a frame has to arrive, or nobody would ever read it. */
+  /** Resumes the stream when the buffer may hold only a partial frame, because the reader would block otherwise. */
   #resume(): void {
     const { status, readStatus } = this.stream
-    if (this.#waiting < this.#least && status === 'open' && readStatus === 'paused') this.stream.resume()
+    if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused')
+      this.stream.resume()
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Messages between two peers: one lasting stream each way, in order, best effort. Who floods is slowed down,
- * then cut off. An oversized frame ends the connection, an empty one is a sign of life ({@link Liveness}).
+ * Delivers messages in order and best effort, over one long-lived stream per direction. A flooding peer is throttled
+ * and its excess messages are dropped. An oversized frame closes the connection. An empty frame is a keepalive.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import { nodeId } from '../../../../core/base/ids.ts'
@@ -18,15 +18,13 @@ import { FrameError, Frames, writeFrame } from './frames.ts'
 import { SendQueue } from './send-queue.ts'
 
 export const MESSAGE_PROTOCOL = '/muster/2'
-/**
- * 0536c11 speaks the second, and only learns that there is a cluster (core/gossip/release-compatibility.ts).
- */
+/** Version 0536c11 speaks `/muster/1`, and is only told that a cluster exists (see release-compatibility.ts). */
 export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
-/** The stream is dead, even if its connection looks open. */
+/** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
 const STALL_MS = 5_000
 const OPEN_TIMEOUT_MS = 5_000
-/** One, and those being replaced. */
+/** Allows one active message stream per connection, plus streams that are being replaced. */
 const INBOUND_STREAMS_MAX = 4
 const TICK_MS = 1_000
 const EMPTY = new Uint8Array(0)
@@ -39,7 +37,7 @@ interface PeerChannel {
 
 export interface Messages {
   send(peer: string, bytes: Uint8Array): void
-  suspect(peer: string | null, patienceMs?: number): void
+  suspect(peer: string | null, timeoutMs?: number): void
   stop(): void
 }
 
@@ -83,15 +81,15 @@ export async function startMessages({
     if (!allowance.messages.take(1, now)) {
       warn('network.message.flood', peer, { perSecond: MESSAGES_PER_SECOND })
     } else if (bytes.length > 0) {
-      hand(peer, bytes)
+      deliver(peer, bytes)
     }
   }
 
-  const hand = (peer: string, bytes: Uint8Array): void => {
+  const deliver = (peer: string, bytes: Uint8Array): void => {
     try {
       ports.onMessage(nodeId(peer), bytes)
     } catch (error) {
-      // This node's own bug must not cost the peer its stream.
+      // An exception in the local handler is not the peer's fault, so keep the stream open.
       ports.count('network.handler.failed')
       ports.log('error', 'network.handler.failed', { peer, message: asError(error).message })
     }
@@ -100,7 +98,7 @@ export async function startMessages({
   const receive = async (stream: Stream, connection: Connection): Promise<void> => {
     const peer = connection.remotePeer.toString()
     const allowance = allowanceOf(peer)
-    // What this node sent on an earlier connection may be lost.
+    // A new stream clears pending acknowledgements, because messages sent on an earlier connection may be lost.
     liveness.heard(peer, true, performance.now())
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
@@ -128,7 +126,7 @@ export async function startMessages({
     const { open } = channel
     if (open?.connection === connection && open.stream.status === 'open') return open.stream
     channel.open = null
-    // Both ends now prefer another connection. `close` delivers what was written.
+    // Both ends now prefer another connection. Closing the old stream gracefully still delivers its buffered data.
     open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
     const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
     const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
@@ -143,11 +141,11 @@ export async function startMessages({
     for (let i = 0; i < expired; i++) ports.count('network.queue.expired')
   }
 
-  /** Redialling begins only once the silent connection is closed. */
-  const endSilent = (peer: string, end: () => void): void => {
+  /** Closes an unresponsive connection, which is what triggers redialling. */
+  const closeDead = (peer: string, end: () => void): void => {
     warn('network.connection.silent', peer)
     end()
-    // The cause may have cut off others.
+    // Probe other connections, because the same outage may affect them.
     probes.probeSome(performance.now())
   }
 
@@ -173,9 +171,9 @@ export async function startMessages({
       channel.open?.stream.abort(reason)
       channel.open = null
       if (reason instanceof UnreachablePeerError) {
-        endSilent(peer, () => connections.abort(peer, reason))
+        closeDead(peer, () => connections.abort(peer, reason))
       } else if (connection?.status === 'open') {
-        // It takes no stream, so it would not take the next frame either.
+        // The connection is open but rejects streams, so the remaining frames would fail too.
         while (outbox.take() !== undefined) ports.count('network.queue.dropped')
       }
     } finally {
@@ -201,11 +199,11 @@ export async function startMessages({
     liveness.excuse(excused)
     probes.excuse(excused)
     const reason = new UnreachablePeerError('the peer does not answer')
-    for (const peer of liveness.dead(now)) endSilent(peer, () => connections.abort(peer, reason))
+    for (const peer of liveness.dead(now)) closeDead(peer, () => connections.abort(peer, reason))
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()
-      endSilent(peer, () => connection.abort(reason))
-      // The peer may use a relayed connection by now, and got no answers on the dead one.
+      closeDead(peer, () => connection.abort(reason))
+      // Send a keepalive on the remaining connection, because our acknowledgements on the dead one were lost.
       if (connections.to(peer) !== null) send(peer, EMPTY)
     }
     for (const peer of liveness.owed(now)) send(peer, EMPTY)
@@ -219,10 +217,10 @@ export async function startMessages({
   }
   const endTicks = pollEvery(TICK_MS, tick)
 
-  const suspect: Messages['suspect'] = (peer, patienceMs) => {
+  const suspect: Messages['suspect'] = (peer, timeoutMs) => {
     const now = performance.now()
     if (peer === null) probes.probeSome(now)
-    else probes.probe(peer, now, patienceMs)
+    else probes.probe(peer, now, timeoutMs)
   }
   connections.watch({
     opened: (peer) => {

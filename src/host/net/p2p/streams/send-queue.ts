@@ -1,8 +1,8 @@
-/** Frames waiting for one peer. Drops the oldest, as newer ones say more. */
+/** Queues outgoing frames for one peer. On overflow it drops the oldest, because newer messages supersede them. */
 
 export const FRAMES_MAX = 256
 export const BYTES_MAX = 4 * 1024 * 1024
-/** By then it was repeated, or nobody waits. */
+/** Queued frames expire after this time, when the message has either been resent or is no longer needed. */
 export const AGE_MAX_MS = 5_000
 
 export class SendQueue {

@@ -1,4 +1,4 @@
-/** Other protocols' streams. They share the messages' send queue, so bound what you buffer. */
+/** Opens streams for other protocols. They share a connection with cluster messages, so bound what you buffer. */
 import type { Libp2p, Stream } from '@libp2p/interface'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
 import type { Connections } from '../connections/connections.ts'

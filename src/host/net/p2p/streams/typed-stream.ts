@@ -1,4 +1,4 @@
-/** A stream of messages, one per frame. */
+/** Sends and receives schema-validated messages over a stream, one message per frame. */
 import type { Stream } from '@libp2p/interface'
 import type * as z from 'zod'
 import { decode, encode } from '../../../../core/base/codec.ts'
@@ -48,9 +48,9 @@ export class TypedStream {
 
   async receive<T>(schema: z.ZodType<T>, signal?: AbortSignal): Promise<T> {
     const frame = await this.frames.read(signal).catch((error: Error) => {
-      // Not the peer's fault, but the connection's.
-      const isBreach = error instanceof FrameError && error.kind !== 'cut off'
-      throw isBreach ? new ProtocolViolation(error.message) : error
+      // A truncated frame is a connection failure, not a protocol violation by the peer.
+      const isViolation = error instanceof FrameError && error.kind !== 'cut off'
+      throw isViolation ? new ProtocolViolation(error.message) : error
     })
     try {
       return schema.parse(this.#codec.decode(frame))
@@ -60,11 +60,11 @@ export class TypedStream {
   }
 }
 
-/** The peer ends the stream after reading; ending it here would drop the rest. Aborts it after this time. */
-export function closedByPeer(stream: Stream, patienceMs: number): Promise<void> {
+/** Waits for the peer to close the stream, as closing it here could drop unread data. Aborts it on timeout. */
+export function closedByPeer(stream: Stream, timeoutMs: number): Promise<void> {
   if (stream.status !== 'open') return Promise.resolve()
   return new Promise((resolve) => {
-    const timer = setTimeout(() => stream.abort(new Error('answered')), patienceMs)
+    const timer = setTimeout(() => stream.abort(new Error('answered')), timeoutMs)
     stream.addEventListener('close', () => {
       clearTimeout(timer)
       resolve()
