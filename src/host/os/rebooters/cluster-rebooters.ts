@@ -24,8 +24,8 @@ const BY_IMAGE: Readonly<Record<string, string>> = {
   kured: 'reboots machines that ask for it',
   'flatcar-linux-update-operator': 'reboots machines as soon as an update of Flatcar is written',
 }
-/** Matches a reboot command that uses `muster run`. kured is safe with it, because it takes the disruption lock. */
-const BY_MUSTER = /\bmuster run\b/
+/** Matches `muster run` and its alias. kured is safe with this reboot command, which takes the disruption lock. */
+const BY_MUSTER = /\bmuster (?:act )?run\b/
 
 const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
 const daemonSetsSchema = z.object({

@@ -51,8 +51,8 @@ it('kured and Flatcar’s operator are known by their images, whatever they are 
   expect(found).toEqual(['kube-system/reboots', 'kube-system/updates'])
 })
 
-it('kured that reboots by muster is no other', async () => {
-  const command = ['/usr/bin/kured', '--reboot-command=muster run -- systemctl reboot']
+it.each(['muster run', 'muster act run'])('accepts a kured that reboots with %s', async (run) => {
+  const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
   expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
 })
 
