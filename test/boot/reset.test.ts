@@ -149,7 +149,7 @@ it('the cluster shows a machine in recovery as such, with what that found', asyn
     { timeoutMs: SLOW_MS, everyMs: 2_000 },
   )
   // After a power cut e2fsck may have counters to put right.
-  expect(message).toMatch(/is in recovery; (its file systems are sound|COS_\w+ was repaired)/)
+  expect(message).toMatch(/is in recovery; (its file systems are intact|COS_\w+ was repaired)/)
   expect((await server.muster(['status'])).stdout).toMatch(
     new RegExp(`^${lives[0]?.name} .* in recovery`, 'm'),
   )

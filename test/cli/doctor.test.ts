@@ -104,7 +104,7 @@ describe('muster doctor', () => {
     const distribution = 'distribution: { version: v1.83.1+k3s1 }'
     const state = `state: ${join(lab().directory, 'state')}`
     const { stdout } = await doctor(['vpn: { mode: none }', distribution, state])
-    expect(stdout).toMatch(/^ok {2}k3s: v1\.83\.1\+k3s1 is not here: .* muster downloads it$/m)
+    expect(stdout).toMatch(/^ok {2}k3s: v1\.83\.1\+k3s1 is not installed: .* or else downloads it$/m)
   })
 
   it('shows every fault of a configuration with its cure', async () => {

@@ -64,7 +64,7 @@ describe('the recovery key', () => {
     const key = newRecoveryKey()
     const ofWindows = await build(null, files.write('key', Buffer.from(`\ufeff${key}\r\n`, 'utf16le')))
     expect(ofWindows.publicHalf).toBe(recoveryPair(key).publicHalf)
-    await expect(build(null, files.write('notes', 'milk'))).rejects.toThrow('no recovery key')
+    await expect(build(null, files.write('notes', 'milk'))).rejects.toThrow('recovery key is invalid')
   })
 })
 

@@ -223,7 +223,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     [
       'other bytes',
       () => written('noise', Buffer.concat([Buffer.alloc(2_048), randomBytes(99)])),
-      /cannot use an image from such a file/,
+      /cannot use an image from a file of this type/,
     ],
     [
       'a file of the member',

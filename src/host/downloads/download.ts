@@ -277,7 +277,7 @@ export class Download {
         }
         await part.append(piece)
       } catch (error) {
-        throw new WriteError('the disk refuses it', { cause: error })
+        throw new WriteError('cannot write to the disk', { cause: error })
       }
       this.#senders.add(source)
       this.#countReceived(source === 'origin' ? 'origin' : 'peers', piece.length)

@@ -38,7 +38,7 @@ export const checksumMismatch = (
   new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
     `${artefact.name} from ${source} has the SHA-256 ${found}, but ${artefact.sha256} is expected`,
-    'correct the checksum or the address in the configuration, or put the right file there',
+    'correct the checksum or the URL in the configuration, or put the right file there',
   )
 
 export const sizeMismatch = (
@@ -51,7 +51,7 @@ export const sizeMismatch = (
     : new ContentError(
         'MUSTER_E_CONTENT_CHECKSUM',
         `${artefact.name} from ${source} has ${found} bytes or more, but ${artefact.size} are expected`,
-        'correct the size or the address in the configuration, or put the right file there',
+        'correct the size or the URL in the configuration, or put the right file there',
       )
 
 export const tooLarge = (what: string, bytes: number): ContentError =>
@@ -68,10 +68,10 @@ export const nobodyHas = (
 ): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_NOBODY',
-    `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and it has no download address`,
+    `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and it has no download URL`,
     hasOlder
       ? 'machines with an older muster may have it, but cannot send it to this one: update muster there, or load the file here with `muster bundle load`'
-      : 'load the file on one of the machines with `muster bundle load`, or add its address to the configuration',
+      : 'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
   )
 
 /** Converts a file system error to a ContentError. A full disk has its own code, because an operator can fix it. */

@@ -89,7 +89,7 @@ export class FlowWindow {
 
   took(bytes: number, now: number): number {
     this.#got += bytes
-    if (this.#got > this.#allowed) throw new ProtocolViolation('it sends more than it may')
+    if (this.#got > this.#allowed) throw new ProtocolViolation('the peer exceeded the flow control window')
     if (this.#awaited !== null && this.#got > this.#awaited.byte) this.#measure(this.#awaited, now)
     const open = this.#allowed - this.#got
     if (open > this.#size / 2) return 0

@@ -50,7 +50,7 @@ export async function releaseChecksum(
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `cannot get ${name}, because MUSTER_K3S_MIRROR is off`,
-      'remove that variable, or name a mirror in it',
+      'unset that variable, or set it to the URL of a mirror',
     )
   const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS)])
   const list = await fetchText(url, { ...origin, staysSecure: true }, limit).catch((error: unknown) => {
@@ -61,6 +61,6 @@ export async function releaseChecksum(
   throw new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
     `cannot get ${name}: ${redactedUrl(url)} ${found.fault} for ${K3S_FILES[arch]}`,
-    'check whether a login page or a proxy answers at that address',
+    'check whether a login page or a proxy answers at that URL',
   )
 }

@@ -72,7 +72,7 @@ export async function openOrigin(
       response.destroy()
       const next = parseUrl(headers.location, at)
       if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:')
-        throw new OriginError('it redirects to an address without https', true)
+        throw new OriginError('it redirects to a URL without https', true)
       at = next
       continue
     }
@@ -102,7 +102,7 @@ export function redactedUrl(url: string): string {
     const { protocol, host, pathname } = new URL(url)
     return `${protocol}//${host}${pathname}`
   } catch {
-    return 'an invalid address'
+    return 'an invalid URL'
   }
 }
 
@@ -110,7 +110,7 @@ export const originContentError = (name: string, url: string, fault: Error): Con
   new ContentError(
     'MUSTER_E_CONTENT_ORIGIN',
     `cannot get ${name} from ${redactedUrl(url)}: ${fault.message}`,
-    'check the address, the network and the proxy, or, without internet access, bring the file with `muster bundle`; muster keeps trying',
+    'check the URL, the network and the proxy, or, without internet access, bring the file with `muster bundle`; muster keeps trying',
     { cause: fault },
   )
 
@@ -121,7 +121,7 @@ function parseUrl(text: string, base?: URL): URL {
   } catch {
     // An unparsable URL gets the same error as an unsupported scheme.
   }
-  throw new OriginError('it is not an http or https address', true)
+  throw new OriginError('it is not an http or https URL', true)
 }
 
 function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {

@@ -123,7 +123,7 @@ async function sendFile(
       const message = await asked.receive(receiverWordSchema)
       if ('lacks' in message) lacks = message.lacks
       else allowed += message.more
-      if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('allows more than there is')
+      if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('the flow control window is too large')
       wake()
     }
   }

@@ -45,5 +45,5 @@ it.each([
 it('more data than was granted is a protocol violation', () => {
   const window = new FlowWindow(1)
   window.took(128 * 1024, 0)
-  expect(() => window.took(2 ** 21, 1)).toThrow(/more than it may/)
+  expect(() => window.took(2 ** 21, 1)).toThrow(/exceeded the flow control window/)
 })

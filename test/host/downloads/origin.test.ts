@@ -96,8 +96,6 @@ describe('the checksums of a release of k3s', () => {
   })
 
   it('are not taken from where https redirects to http', async () => {
-    await expect(checksum(`https://127.0.0.1:${portOf(origin)}/plain`)).rejects.toThrow(
-      'an address without https',
-    )
+    await expect(checksum(`https://127.0.0.1:${portOf(origin)}/plain`)).rejects.toThrow('a URL without https')
   })
 })

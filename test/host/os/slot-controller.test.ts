@@ -237,13 +237,13 @@ describe('a way back to what ran before', () => {
       'stops on a working machine whose pods remain',
       false,
       PodsRemainError,
-      { fallback: { attempt: 9, reason: 'did not go down: x' } },
+      { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
     [
       'stops on a broken machine that must not reboot',
       true,
       DrainError,
-      { fallback: { attempt: 9, reason: 'did not go down: x' } },
+      { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
   ])('%s', async (_, isBroken, Failure, expected) => {
     const drainer = { drain: () => Promise.reject(new Failure('x', 'y')), uncordon: async () => undefined }
@@ -381,7 +381,7 @@ describe('a system that arms by staging', () => {
     start({ drainer: { drain: empty, uncordon: async () => undefined } }).apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
     emptied()
-    await told({ fallback: { attempt: 7, reason: 'did not go down: default/web did not leave' } })
+    await told({ fallback: { attempt: 7, reason: 'did not reboot: default/web did not leave' } })
     expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
     expect(machine.armed).toBeNull()
   })
@@ -432,7 +432,7 @@ describe('what runs here', () => {
     slots.apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
-    const fallback = { attempt: 7, reason: 'did not go down: default/web did not leave' }
+    const fallback = { attempt: 7, reason: 'did not reboot: default/web did not leave' }
     await told({ fallback, drained: null, problem: null })
     expect(machine.calls).toEqual(['stage b', 'empty', 'restore'])
     // The next daemon knows, and does not ask again.

@@ -43,9 +43,9 @@ export async function* fromBlocks(
     if (piece === null || piece.isWhole) {
       const length = bytes.readUInt32BE()
       piece = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
-      if (piece === null) throw new ProtocolViolation('its IDs of blocks do not fit their piece')
+      if (piece === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
       await sendMissing(piece.lacks)
-    } else if (!piece.fill(bytes)) throw new ProtocolViolation('it sends blocks that nobody asked for')
+    } else if (!piece.fill(bytes)) throw new ProtocolViolation('the peer sent blocks that were not requested')
     yield* piece.take()
   }
 }

@@ -149,7 +149,7 @@ function podRanges({ cluster }: PreflightConfig): HostProblem[] {
       hint:
         kind === 'k0s'
           ? 'k0s always uses this range: use k3s, or give this machine another network'
-          : `set another one on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so move the other network instead`,
+          : `set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so move the other network instead`,
     },
   ]
 }

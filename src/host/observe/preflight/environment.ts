@@ -92,13 +92,13 @@ function checkWatchdog(root: string): CheckResult[] {
   const none: HostProblem = {
     code: 'watchdog.none',
     severity: 'info',
-    message: `this machine has no watchdog in hardware: if ${used === undefined ? 'it hangs' : 'its kernel freezes'}, somebody has to switch it off and on`,
-    hint: 'look for a watchdog in the firmware’s settings ("TCO", "WDAT"); give a virtual machine one, such as i6300esb',
+    message: `this machine has no hardware watchdog: if ${used === undefined ? 'it hangs' : 'its kernel freezes'}, you must power-cycle it`,
+    hint: 'look for a watchdog in the firmware’s settings ("TCO", "WDAT"); on a virtual machine, add a watchdog device such as i6300esb',
   }
   const off: HostProblem = {
     code: 'watchdog.off',
     severity: 'info',
-    message: `nothing uses the watchdog ${real[0]?.name}: if this machine hangs, somebody has to switch it off and on`,
+    message: `nothing uses the watchdog ${real[0]?.name}: if this machine hangs, you must power-cycle it`,
     hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
   }
   const problems = real.length === 0 ? [none] : real.some(({ isOn }) => isOn) ? [] : [off]
@@ -140,7 +140,7 @@ export async function checkRendezvous(wanted: {
     const problem: HostProblem = {
       code: 'rendezvous.shut',
       severity: 'warning',
-      message: `no rendezvous there: ${fault}`,
+      message: `no rendezvous server responds at this address: ${fault}`,
       hint: 'correct the address under muster.discovery.rendezvous, or let this machine connect to its port',
     }
     return { name, about: '', problems: [problem] }

@@ -75,8 +75,8 @@ export async function checkKubernetesProgram(
       return [{ name: kind, about: '', problems: [problem] }]
     const about =
       settings.version === null
-        ? `not here: it comes from a server that has it, else muster downloads ${tested.version}`
-        : `${settings.version} is not here: it comes from a server that has it, else muster downloads it`
+        ? `not installed: muster copies it from a server, or else downloads ${tested.version}`
+        : `${settings.version} is not installed: muster copies it from a server, or else downloads it`
     return [{ name: kind, about, problems: [] }]
   }
 }

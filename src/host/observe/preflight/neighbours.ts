@@ -74,7 +74,7 @@ export class Neighbours {
     const problems: HostProblem[] = []
     for (const path of NEIGHBOUR_PATHS) {
       const hint = (where: string): string =>
-        `allow them ${where}: with ufw \`ufw ${rules[path]}\`; \`muster --help\` lists everything that must be open`
+        `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster --help\` lists everything that must be open`
       const there = names((peer) => this.lostTo(peer, now).includes(path))
       if (there !== '')
         problems.push({
@@ -98,7 +98,7 @@ export class Neighbours {
           code: `clock.differs.${word.name}`,
           severity: 'warning',
           message: `the clock of ${word.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
-          hint: 'certificates of one may not be valid on the other: correct the clock that is wrong, such as with `timedatectl set-ntp true`',
+          hint: 'certificates issued by one machine may not be valid on the other: correct the clock that is wrong, such as with `timedatectl set-ntp true`',
         })
       for (const { code, message, hint } of word.problems)
         problems.push({

@@ -216,7 +216,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           await probePaths(from, report)
         }
         answer().catch((error: unknown) =>
-          stream.abort(error instanceof Error ? error : new Error('no word')),
+          stream.abort(error instanceof Error ? error : new Error('no report received')),
         )
       })
       loop = runLoop(network)

@@ -15,7 +15,7 @@ const ERROR_IN_RECOVERY = 'run/slots/boot-fault'
 const REASON_MAX = 120
 
 const CAUSES: Readonly<Record<FallCause, string>> = {
-  boots: 'did not come up three times in a row',
+  boots: 'failed to boot three times in a row',
   unreadable: 'cannot be loaded from the disk',
 }
 
@@ -51,7 +51,7 @@ const printable = (text: string): string =>
 const inPassive = (why: string): StandIn => ({
   code: 'boot.passive',
   message: `this machine runs its previous system, because the current one ${why}`,
-  hint: '`muster upgrade` with the same or a newer image writes the system anew; `muster run --drain -- reboot` on this machine tries it once more as it is',
+  hint: '`muster upgrade` with the same or a newer image reinstalls the system; `muster run --drain -- reboot` on this machine retries the current system unchanged',
 })
 
 interface Partition {
@@ -71,7 +71,7 @@ function inRecovery(why: string | null, partitions: readonly Partition[]): Stand
   const found = partitions
     .filter(({ state }) => state !== 'sound')
     .map(({ label, state }) => `${label} ${state === 'repaired' ? 'was' : 'is'} ${state}`)
-  const disk = found.length === 0 ? 'its file systems are sound' : found.join(', ')
+  const disk = found.length === 0 ? 'its file systems are intact' : found.join(', ')
   return {
     code: 'boot.recovery',
     message: `this machine is in recovery${why === null ? '' : `, because its system ${why}`}; ${disk}`,
@@ -88,7 +88,7 @@ function hintOf(hasFallen: boolean, partitions: readonly Partition[]): string {
     .map(({ device }) => `\`e2fsck ${device}\``)
   if (repairs.length > 0)
     return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${reinstall}`
-  const restore = '`muster boot restore`, which writes the system anew and keeps all data'
+  const restore = '`muster boot restore`, which reinstalls the system and keeps all data'
   if (partitions.some(({ state }) => state === 'shut'))
     return `log in: \`muster disk open\` takes the recovery key, and \`e2fsck /dev/mapper/${MAPPED_NAME}\` then checks the data. If the system does not start, run ${restore}`
   return hasFallen

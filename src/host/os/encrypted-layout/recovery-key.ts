@@ -27,7 +27,7 @@ export function recoveryPair(typed: string): { readonly publicHalf: string; read
   const secret = letters.slice(0, SECRET_LETTERS)
   if (formatKey(secret).replaceAll('-', '') !== letters)
     throw new EncryptionError(
-      'that is no recovery key, or it has a typing error',
+      'the recovery key is invalid, or has a typing error',
       `a key has eight groups of five of the letters ${LETTERS}`,
     )
   const [curve, d] = [createECDH('prime256v1'), hash('sha256', `key ${secret}`, 'buffer')]

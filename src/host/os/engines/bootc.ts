@@ -76,7 +76,7 @@ export class BootcTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'bootc needs the reference of an image',
-        'give one: REGISTRY/NAME@DIGEST',
+        'for example: REGISTRY/NAME@DIGEST',
       )
     }
     await refuseBesideAutoReboot(this.#shell)

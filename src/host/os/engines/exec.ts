@@ -119,7 +119,7 @@ function refusal(program: string, command: string, ended: ProgramResult): SlotEr
     return new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `${program} does not support ${command}`,
-      'a rollout needs all five verbs, which docs/systems.md explains',
+      'a rollout needs all five subcommands, which docs/systems.md explains',
     )
   }
   if (ended.exitCode === LATER) {

@@ -136,8 +136,8 @@ export class FlatcarTool implements SlotTool {
     if (exitCode !== 0) return
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
-      'Flatcar’s update operator reboots this machine as soon as an update is written, before its turn has come',
-      'remove it from the cluster: `muster status` on the server that leads shows the command',
+      'Flatcar’s update operator reboots this machine as soon as an update is written, without waiting for its rollout step',
+      'remove it from the cluster: `muster status` on the leader shows the command',
     )
   }
 

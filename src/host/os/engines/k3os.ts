@@ -39,7 +39,7 @@ export class K3osTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'k3os needs the name of a release',
-        'give one: v0.21.5-k3s2r1',
+        'for example: v0.21.5-k3s2r1',
       )
     }
     const image = `${RELEASES}:${ref}`

@@ -64,7 +64,7 @@ export class KairosAgentTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'kairos-agent needs a source',
-        'give one: oci:REFERENCE',
+        'for example: oci:REFERENCE',
       )
     }
     const before = await this.#shell.noted(STAGED)
@@ -104,7 +104,7 @@ export class KairosAgentTool implements SlotTool {
       const spent = (await this.#list(ENTRIES)).find((entry) => /^active\+0/.test(entry))
       return spent === undefined
         ? null
-        : { reason: 'died', evidence: `systemd-boot gave it up after its tries: ${spent}` }
+        : { reason: 'died', evidence: `systemd-boot used up the boot attempts of the image: ${spent}` }
     }
     const failed = await this.#shell.read('/run/cos/upgrade_failure')
     return failed === null
@@ -132,7 +132,7 @@ export class KairosAgentTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         `the cloud-config has \`upgrade: {${key}: true}\`: kairos-agent would take this machine down while the image is staged`,
-        'remove that from the files in /oem and /usr/local/cloud-config: muster reboots this machine when its turn comes',
+        'remove that from the files in /oem and /usr/local/cloud-config: muster reboots this machine during its rollout step',
       )
     }
   }

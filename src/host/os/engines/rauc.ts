@@ -70,7 +70,11 @@ export class RaucTool implements SlotTool {
   async stage({ path, ref }: StageTarget): Promise<string> {
     const bundle = path ?? ref
     if (bundle === null) {
-      throw new SlotError('MUSTER_E_SLOT_UNSUPPORTED', 'rauc needs a bundle', 'give its file or address')
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        'rauc needs a bundle',
+        'give the path or URL of the bundle',
+      )
     }
     await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], { timeoutMs: STAGE_MS })
     const { slots } = await this.#status()

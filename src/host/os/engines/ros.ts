@@ -39,7 +39,7 @@ export class RosTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'ros needs an image with its tag',
-        `give one: ${RELEASES}:v1.5.8`,
+        `for example: ${RELEASES}:v1.5.8`,
       )
     }
     await this.#upgrade(ref)

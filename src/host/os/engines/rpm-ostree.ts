@@ -148,7 +148,7 @@ export async function deploymentWhy(
   if (!slots.includes(slot)) {
     return {
       reason: 'never-armed',
-      evidence: 'it was lost before it was written: the power was cut before the shutdown',
+      evidence: 'the staged deployment was lost: the power was cut before the shutdown',
     }
   }
   return (await shell.has(GREENBOOT))

@@ -63,7 +63,7 @@ export class SnapTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'snapd needs a snap and its revision',
-        'give them: pc-kernel=1234',
+        'for example: pc-kernel=1234',
       )
     }
     const slot = `${name}=${revision}`

@@ -54,7 +54,7 @@ export class TalosTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'talosctl needs an installer with its tag',
-        'give one: REGISTRY/installer:v1.13.0',
+        'for example: REGISTRY/installer:v1.13.0',
       )
     }
     if (this.declares.stageArms) await this.#run('upgrade', '--image', ref, '--no-reboot', '--drain=false')

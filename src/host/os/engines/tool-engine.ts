@@ -69,7 +69,7 @@ const NEVER_SET: FallbackCause = {
 }
 const NO_REASON: FallbackCause = {
   reason: 'unknown',
-  evidence: 'the armed slot is not the one that runs; the system does not record why',
+  evidence: 'the machine did not boot the slot with the new image; the system does not record why',
 }
 
 export interface ToolEngineOptions {
@@ -241,7 +241,7 @@ export class ToolEngine implements SlotEngine {
     await this.#write({ ...record, staged: null })
     if (running === null || next.slot === null || next.slot === running.slot) return
     const staged = { attempt: 0, digest: record.staged?.digest ?? '', slot: next.slot, from: running.slot }
-    await this.#tool.rollback(staged, 'its turn ended before it was armed')
+    await this.#tool.rollback(staged, 'the rollout step ended before the trial boot was scheduled')
   }
 
   async #fallback(facts: Facts): Promise<Fallback | null> {
@@ -250,7 +250,12 @@ export class ToolEngine implements SlotEngine {
     if (armed === null) {
       if (ended?.how !== 'rolled-back') return null
       const { attempt: number, digest, reason } = ended
-      return { from: digest, attempt: number, reason: 'unhealthy', evidence: reason ?? 'it was given up' }
+      return {
+        from: digest,
+        attempt: number,
+        reason: 'unhealthy',
+        evidence: reason ?? 'the image was marked as failed',
+      }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
     // Ask the tool for a reason only if the slot was set to boot, because tools also mark a slot as bad while writing

@@ -64,7 +64,8 @@ export function startGuardedCommandDrain({
   return {
     drain,
     ask(attempt) {
-      if (heldLock() !== attempt) return no(`this node does not hold act ${attempt}`, 'ask for another one')
+      if (heldLock() !== attempt)
+        return no(`this node does not hold disruption lock ${attempt}`, 'request a new lock')
       if (local?.attempt === attempt) return local.answer
       local?.over.abort()
       const own = { attempt, over: new AbortController(), answer: DRAINING }

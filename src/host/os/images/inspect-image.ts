@@ -94,7 +94,7 @@ const ELF_MACHINES: Readonly<Record<number, string>> = { 3: 'ia32', 40: 'arm', 6
 export function programArchitecture(head: Uint8Array): string | null {
   const bytes = Buffer.from(head)
   if (bytes.length < 0x14 || bytes.readUInt32BE(0) !== 0x7f454c46) return null
-  return ELF_MACHINES[bytes.readUInt16LE(0x12)] ?? 'another processor'
+  return ELF_MACHINES[bytes.readUInt16LE(0x12)] ?? 'another CPU architecture'
 }
 
 /** Decompresses the start of a gzipped kernel, as GRUB does. Ubuntu's arm64 kernels are shipped as `Image.gz`. */

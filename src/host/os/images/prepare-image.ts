@@ -121,7 +121,7 @@ async function download(
   } catch (error) {
     if (!(error instanceof Error) || !('code' in error)) throw error
     const code = error.code === 'MUSTER_E_CONTENT_CHECKSUM' ? 'MUSTER_E_SLOT_DIGEST' : 'MUSTER_E_SLOT_SOURCE'
-    const hint = 'hint' in error ? String(error.hint) : 'check the address'
+    const hint = 'hint' in error ? String(error.hint) : 'check the URL'
     throw new SlotError(code, error.message, hint, { cause: error })
   }
 }

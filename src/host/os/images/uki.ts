@@ -42,7 +42,7 @@ const padded = (bytes: number): number => Math.ceil(bytes / 4) * 4
 const noUki = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `${path} is not an image for UEFI with a system in it`,
+    `${path} is not a unified kernel image (UKI) that contains a root file system`,
     'build it with AuroraBoot',
   )
 

@@ -85,7 +85,7 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     // This service checks for updates a few minutes after each boot (update_engine: update_check_scheduler.cc).
     unit: 'update-engine.service',
-    does: 'writes Flatcar’s updates over what this machine would fall back to, and the next reboot boots them',
+    does: 'writes Flatcar’s updates over this machine’s fallback partition, and the next reboot boots them',
     off: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
     isTame: async (shell) => /^SERVER=disabled$/m.test((await shell.read(FLATCAR_FILE)) ?? ''),
   },
@@ -120,7 +120,7 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     // kairos-agent starts this unit if the cloud-config has `phonehome:` (kairos-agent: internal/phonehome).
     unit: PHONE_HOME,
-    does: 'upgrades and reboots whenever its server says so, and that may say it to all machines at once',
+    does: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
     // Delete the unit file first. kairos-agent writes it to /etc at each boot, where it prevents masking.
     off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
     isTame: async (shell) => {
@@ -169,7 +169,7 @@ export async function refuseBesideAutoReboot(shell: Shell): Promise<void> {
   if (found === undefined) return
   throw new SlotError(
     'MUSTER_E_SLOT_LATER',
-    `${found.unit} ${found.does}, before this machine is drained and its turn has come`,
+    `${found.unit} ${found.does}, before this machine is drained for its rollout step`,
     `run \`${found.off}\` here, or set os.only_muster_reboots: true`,
   )
 }

@@ -64,7 +64,7 @@ export class RolloutStepActions {
         if (isLeftArmed(await engine.status(), engine.declares))
           throw new SlotError(
             'MUSTER_E_SLOT_LATER',
-            'the image of a turn that has ended boots next, and only another reboot can undo that on this system',
+            'the image of a cancelled rollout step is still set to boot next, and only another reboot can undo that on this system',
             'do not reboot this machine, or go back to the former image with `muster upgrade`',
           )
         this.#keepCarried(status)
@@ -218,7 +218,7 @@ export class RolloutStepActions {
       if (mayLeavePods && error instanceof PodsRemainError) return true
       const { trial } = await engine.status()
       if (trial?.attempt === attempt) await engine.rollback(attempt, error.message)
-      await this.#refuse(attempt, `did not go down: ${error.message}`)
+      await this.#refuse(attempt, `did not reboot: ${error.message}`)
       return false
     }
   }
@@ -251,7 +251,7 @@ export class RolloutStepActions {
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
       await this.#record.move(turn, { kind: 'withdrawn', attempt })
-      if (status.trial !== null) await engine.rollback(attempt, 'its turn ended before the reboot')
+      if (status.trial !== null) await engine.rollback(attempt, 'the rollout step ended before the reboot')
       log('info', 'slots.disarmed', { attempt })
     } else if (turn.kind === 'staging' || turn.kind === 'ready')
       await this.#record.move(turn, withdrawn(turn))
@@ -292,7 +292,8 @@ export class RolloutStepActions {
 
   #offTrial(): OffTrial {
     const { turn } = this.#record
-    if (isOnTrial(turn)) throw new RangeError(`attempt ${turn.attempt} is on trial: no other turn begins`)
+    if (isOnTrial(turn))
+      throw new RangeError(`attempt ${turn.attempt} is on trial: no other rollout step can begin`)
     return turn
   }
 }

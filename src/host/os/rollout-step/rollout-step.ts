@@ -130,7 +130,7 @@ export class RolloutStepRecord {
     to: To,
   ): Promise<void> {
     if (from !== this.turn)
-      throw new RangeError(`the turn is ${this.turn.kind} by now: it cannot be ${to.kind}`)
+      throw new RangeError(`the rollout step is already ${this.turn.kind}, so it cannot become ${to.kind}`)
     await this.#setState(to)
   }
 

@@ -102,7 +102,7 @@ const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
     `its muster is older, and exits because it does not know ${key}: install a newer one, or first remove that key from the configuration`,
   older: (level) =>
     `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
-  shut: () => 'it cannot open an encrypted disk: build it with the current `muster image build`',
+  shut: () => 'it cannot unlock an encrypted disk: build it with the current `muster image build`',
   beside: (detail) => detail,
   ends: (detail) => `its muster does not start: install it again when you build the image (${detail})`,
 }

@@ -90,7 +90,7 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
       'an image from the network needs its digest',
-      'write ADDRESS@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
+      'write URL@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
     )
   }
   if (BY_REFERENCE.has(options.kind) && source.kind === 'registry')
@@ -166,7 +166,7 @@ export function refuseUnfitFile(
   const isBuiltHere = kind === 'kairos' || kind === 'none'
   if (form === 'container' && !isBuiltHere && !BY_ARCHIVE.has(kind)) throw needsRegistry(kind)
   if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind)))
-    throw unsupportedSource(kind, 'such a file')
+    throw unsupportedSource(kind, 'a file of this type')
   if (keys.length === 0) return
   if (form === 'container' && isBuiltHere)
     throw new SlotError(

@@ -132,7 +132,7 @@ export class Uploads {
         await unpacked(packed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null) throw refused('the file has another length than the command said')
+      if (piece === null) throw refused('the file size differs from the size that the command declared')
       this.#compared.set(sha256, { offset, piece, index })
       const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
       return { bytes, lacks: piece.lacks.toString('base64') }
@@ -245,7 +245,8 @@ export class Uploads {
   }
 }
 
-const MAKE_ROOM = 'make room on that machine’s disk, and run the command again: it goes on where it stopped'
+const MAKE_ROOM =
+  'make room on that machine’s disk, and run the command again: the upload resumes where it stopped'
 
 function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the file')
@@ -260,7 +261,7 @@ async function unpacked(packed: Uint8Array): Promise<Buffer> {
   try {
     return await promisify(zstdDecompress)(packed, { maxOutputLength: UPLOAD_PIECE_BYTES })
   } catch (error) {
-    throw refused(`a piece of the file cannot be unpacked: ${errorText(error)}`)
+    throw refused(`a chunk of the file cannot be decompressed: ${errorText(error)}`)
   }
 }
 

@@ -52,7 +52,7 @@ it.each([
   })
   expect(found).toEqual({
     code: 'boot.recovery',
-    message: `this machine is in recovery, because its system did not come up three times in a row; ${what}`,
+    message: `this machine is in recovery, because its system failed to boot three times in a row; ${what}`,
     hint: expect.stringContaining(cure),
   })
 })
@@ -65,7 +65,7 @@ const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
 it('recovery that a person chose says that a reboot is enough, and the active slot never stands in', () => {
   expect(standIn('recovery', '', SOUND)).toMatchObject({
-    message: 'this machine is in recovery; its file systems are sound',
+    message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),
   })
   expect(standIn('active', '', SOUND)).toBeNull()

@@ -84,8 +84,8 @@ it('is refused without muster, where this machine has it in the same place', {
 it('is told from other files', async () => {
   const path = join(directory, 'x.efi')
   writeFileSync(path, 'no program')
-  await expect(namesInUki(path, ['x'])).rejects.toThrow(/not an image for UEFI/)
+  await expect(namesInUki(path, ['x'])).rejects.toThrow(/not a unified kernel image/)
   await expect(namesInUki(programWith({ '.linux': Buffer.from('x') }), ['x'])).rejects.toThrow(
-    /not an image for UEFI/,
+    /not a unified kernel image/,
   )
 })

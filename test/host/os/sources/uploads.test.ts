@@ -91,7 +91,7 @@ describe('a file that a person sends', () => {
     await expect(file.add(0)).rejects.toThrow('does not expect that file')
     await file.begin()
     await expect(file.add(0, randomBytes(101))).rejects.toThrow('longer than the command said')
-    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be unpacked')
+    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be decompressed')
   })
 
   it('needs room beside the datastore’s reserve, and older parts give way first', async () => {

@@ -294,13 +294,13 @@ export class KairosEngine implements SlotEngine {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'this is not the recovery system of a disk from `muster image make`',
-        'a machine that runs gets its system anew by `muster upgrade`; on Kairos use `kairos-agent upgrade`',
+        'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
     const { slot: next, once } = nextOf(facts)
     if (once)
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
-        'the next boot is a trial of a new image, or was chosen for once',
+        'the next boot is a trial of a new image, or uses a one-time boot entry',
         'run `reboot` first: if that does not start, the machine falls back by itself',
       )
     const slot = next === 'passive' ? next : 'active'

@@ -27,7 +27,12 @@ export function fallbackOf({
   if (armed === null) {
     if (ended?.how !== 'rolled-back') return null
     const { attempt, digest, reason } = ended
-    return { from: digest, attempt, reason: 'unhealthy', evidence: reason ?? 'it was given up' }
+    return {
+      from: digest,
+      attempt,
+      reason: 'unhealthy',
+      evidence: reason ?? 'the image was marked as failed',
+    }
   }
   if (armed.bootId === booted.bootId || (bootedUuid === armed.uuid && booted.slot === 'active')) return null
   const of = (reason: Fallback['reason'], evidence: string): Fallback => ({
@@ -42,7 +47,7 @@ export function fallbackOf({
   if ((grubenv.get(SAVED_ENTRY) ?? ENTRY_ACTIVE) !== ENTRY_ACTIVE) {
     return of(
       'unknown',
-      'GRUB was told to boot another slot: the power was cut while the image was armed or given up, or a person chose that slot',
+      'GRUB was told to boot another slot: the power was cut during an upgrade or rollback, or an operator chose that slot',
     )
   }
   const why = assessment.get(WHY)
@@ -53,6 +58,6 @@ export function fallbackOf({
   }
   return of(
     'unknown',
-    'it is in the active slot, which was not booted: GRUB could not load it, or a person chose another entry',
+    'it is in the active slot, which was not booted: GRUB could not load it, or an operator chose another entry',
   )
 }

@@ -95,7 +95,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     throw new RegistryError(
       bearer === undefined
         ? `it offers no login with a name and a password (${offers.slice(0, 100)})`
-        : `its tokens come from ${redactedUrl(realm)}, which is not an https address`,
+        : `its tokens come from ${redactedUrl(realm)}, which is not an https URL`,
       true,
     )
   }
@@ -147,7 +147,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
       if (next?.protocol !== 'https:')
-        throw new RegistryError('it redirects to an address that is not https', true)
+        throw new RegistryError('it redirects to a URL that is not https', true)
       at = next
     }
     throw new RegistryError(`it redirects more than ${REDIRECTS_MAX} times`, true)
