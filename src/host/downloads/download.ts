@@ -201,7 +201,7 @@ export class Download {
       source: this.#transfer?.source ?? null,
       idleSince: this.#idleSince,
       isPatient: this.#isPatient,
-      originAt: hasOrigin ? this.#origin.askableAt : null,
+      originAt: hasOrigin ? this.#origin.retryAt : null,
       others: isAlone ? [] : this.#others(),
       isComplete: isAlone || this.#peers.isComplete,
     })

@@ -55,7 +55,7 @@ export const answerSchema = z.object({
 })
 export type FileInfo = z.infer<typeof answerSchema>
 
-export const receiverWordSchema = z.union([
+export const receiverMessageSchema = z.union([
   z.object({ more: z.number().int().min(1).max(ARTEFACT_BYTES_MAX) }),
   z.object({ lacks: z.instanceof(Uint8Array) }),
 ])

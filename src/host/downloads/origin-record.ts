@@ -37,7 +37,7 @@ export class OriginRecord {
     this.#reports = reports
   }
 
-  get askableAt(): Millis {
+  get retryAt(): Millis {
     return this.#until
   }
 

@@ -15,7 +15,7 @@ import {
   type FileRequest,
   questionSchema,
   REQUEST_CODEC,
-  receiverWordSchema,
+  receiverMessageSchema,
   SLICE_BYTES,
   STREAMS_MAX,
 } from './file-protocol.ts'
@@ -120,7 +120,7 @@ async function sendFile(
   let wake = (): void => undefined
   const readMessages = async (): Promise<void> => {
     for (;;) {
-      const message = await asked.receive(receiverWordSchema)
+      const message = await asked.receive(receiverMessageSchema)
       if ('lacks' in message) lacks = message.lacks
       else allowed += message.more
       if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('the flow control window is too large')

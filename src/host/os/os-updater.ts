@@ -30,7 +30,7 @@ import {
   type OfferOptions,
   type OfferRequest,
   offerImage,
-  refuseUnfitFile,
+  validateUpload,
 } from './sources/image-offer.ts'
 import { KeptImages } from './sources/kept-images.ts'
 import { delayMissingImage } from './sources/missing-image.ts'
@@ -173,7 +173,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       if (wanted.form !== 'app') {
         await detected.promise
         if (slotError !== null) throw slotError
-        refuseUnfitFile(wanted, { kind, keys: keysOf(os) })
+        validateUpload(wanted, { kind, keys: keysOf(os) })
       }
       log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
       return await (await uploads()).begin(wanted, isOnPeer)

@@ -5,7 +5,7 @@ import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './nei
 /** The largest tolerated clock skew. With more, one machine's new certificates are not yet valid on another. */
 const CLOCK_SKEW_MAX_MS = 60_000
 /** How long a failure must last to be reported. The mesh needs about 20 s to recover from an IP or token change. */
-export const LASTS_MS = 30_000
+export const REPORT_AFTER_MS = 30_000
 export const FORGET_MS = 30_000
 
 interface Neighbour {
@@ -37,7 +37,7 @@ export class Neighbours {
   }
 
   /** Clears the probe failures of disconnected peers, which may reconnect over a different route. */
-  forgetBut(connected: ReadonlySet<string>): void {
+  retainOnly(connected: ReadonlySet<string>): void {
     for (const key of this.#failures.keys())
       if (!connected.has(key.slice(0, key.indexOf(' ')))) this.#failures.delete(key)
   }
@@ -57,7 +57,11 @@ export class Neighbours {
   lostTo(peer: string, now: number): NeighbourPath[] {
     return NEIGHBOUR_PATHS.filter((path) => {
       const failure = this.#failures.get(`${peer} ${path}`)
-      return failure !== undefined && now - failure.at <= FORGET_MS && failure.at - failure.since >= LASTS_MS
+      return (
+        failure !== undefined &&
+        now - failure.at <= FORGET_MS &&
+        failure.at - failure.since >= REPORT_AFTER_MS
+      )
     })
   }
 
@@ -93,7 +97,7 @@ export class Neighbours {
         })
     }
     for (const [, { word, aheadMs, apartSince, heardAt }] of known) {
-      if (apartSince !== null && heardAt - apartSince >= LASTS_MS)
+      if (apartSince !== null && heardAt - apartSince >= REPORT_AFTER_MS)
         problems.push({
           code: `clock.differs.${word.name}`,
           severity: 'warning',

@@ -179,7 +179,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
       await checkNewRoutes()
       const peers = network.connected()
       const here = new Set(peers)
-      neighbours.forgetBut(here)
+      neighbours.retainOnly(here)
       const addressesNow = stableAddresses(interfaceName)
       if (addressesNow !== ownAddresses) for (const peer of peers) neighbours.changed(peer)
       ownAddresses = addressesNow

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
 import { MAPPED_NAME } from '../encrypted-layout/paths.ts'
-import { fallOf } from '../engines/kairos/boot-counting.ts'
-import { bootedSlot, type FallCause, fallCause } from '../engines/kairos/booted-slot.ts'
+import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
+import { bootedSlot, type FallbackTrigger, fallCause } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
 import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
 
@@ -14,7 +14,7 @@ const ERROR_IN_RECOVERY = 'run/slots/boot-fault'
 /** The maximum length of a quoted boot error, so that the message fits into the status sent to other machines. */
 const REASON_MAX = 120
 
-const CAUSES: Readonly<Record<FallCause, string>> = {
+const CAUSES: Readonly<Record<FallbackTrigger, string>> = {
   boots: 'failed to boot three times in a row',
   unreadable: 'cannot be loaded from the disk',
 }
@@ -32,7 +32,7 @@ export function readStandIn(root: string): StandIn | null {
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null
   const { assessment, fault } = layoutOf(KAIROS_PATHS)
-  const fell = fallOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
+  const fell = fallbackTriggerOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
   const detail = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
   const why =
     fell === undefined ? null : `${CAUSES[fell]}${detail === '' || fell !== 'boots' ? '' : ` (${detail})`}`

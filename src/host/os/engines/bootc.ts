@@ -6,12 +6,12 @@
  * deployment's file in /run has that effect (bootc: bootc_composefs/finalize.rs).
  */
 import * as z from 'zod'
-import { refuseBesideAutoReboot } from '../rebooters/rebooters.ts'
+import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
-import { changed, deploymentWhy, GREENBOOT } from './rpm-ostree.ts'
+import { changed, deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -67,7 +67,7 @@ export class BootcTool implements SlotTool {
   }
 
   prefetch(): Promise<void> {
-    return refuseBesideAutoReboot(this.#shell)
+    return rejectAutoRebooters(this.#shell)
   }
 
   async stage(target: StageTarget): Promise<string | null> {
@@ -79,7 +79,7 @@ export class BootcTool implements SlotTool {
         'for example: REGISTRY/NAME@DIGEST',
       )
     }
-    await refuseBesideAutoReboot(this.#shell)
+    await rejectAutoRebooters(this.#shell)
     if (ref !== null) await this.#switch(ref)
     else await withLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
     const { booted, next } = await this.facts()
@@ -102,7 +102,7 @@ export class BootcTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentWhy(
+    return deploymentFailure(
       this.#shell,
       slot,
       (await this.facts()).slots.map((each) => each.slot),

@@ -6,7 +6,7 @@
  * cgpt_find.c).
  */
 
-import { refuseBesideAutoReboot } from '../rebooters/rebooters.ts'
+import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { changed } from './rpm-ostree.ts'
@@ -131,7 +131,7 @@ export class FlatcarTool implements SlotTool {
 
   /** Throws if locksmithd or the Flatcar update operator would reboot the machine as soon as an update is staged. */
   async #rejectOtherRebooters(): Promise<void> {
-    await refuseBesideAutoReboot(this.#shell)
+    await rejectAutoRebooters(this.#shell)
     const { exitCode } = await this.#shell.run('pgrep', ['-x', 'update-agent'])
     if (exitCode !== 0) return
     throw new SlotError(

@@ -97,7 +97,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentWhy(
+    return deploymentFailure(
       this.#shell,
       slot,
       (await this.facts()).slots.map((each) => each.slot),
@@ -136,7 +136,7 @@ const argsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
 const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
 
 /** Explains why a deployment did not boot. A missing deployment was never finalised, which happens at shutdown. */
-export async function deploymentWhy(
+export async function deploymentFailure(
   shell: Shell,
   slot: string,
   slots: readonly string[],

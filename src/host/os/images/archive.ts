@@ -12,7 +12,7 @@ import { jsonOrNull } from '../../base/files/json.ts'
 import { tarEntries } from '../../base/files/tar.ts'
 import { SlotError } from '../slot-engine.ts'
 import type { OciDescriptor } from './oci.ts'
-import { checkedSmall, type ImageBlobs, taggedRoot } from './registry/blobs.ts'
+import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
 
 const dockerSchema = z.array(z.object({ Config: z.string(), Layers: z.array(z.string()).min(1) })).length(1)
 
@@ -47,7 +47,7 @@ export async function archiveBlobs(
       if (docker === undefined) throw badArchive(name, 'it has neither index.json nor manifest.json')
       return manifestOf(await readFile(at(docker.digest)), kept, name)
     },
-    document: async (descriptor) => readFile(await file(checkedSmall(descriptor, name))),
+    document: async (descriptor) => readFile(await file(requireSmall(descriptor, name))),
     file,
   }
 }

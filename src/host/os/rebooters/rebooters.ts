@@ -18,7 +18,7 @@ export interface RebootingProgram {
 
 interface Rebooter extends RebootingProgram {
   /** Returns true if the program is configured so that it never reboots the machine. */
-  readonly isTame?: (shell: Shell) => Promise<boolean>
+  readonly isHarmless?: (shell: Shell) => Promise<boolean>
 }
 
 const mask = (unit: string): string => `systemctl mask --now ${unit}`
@@ -59,7 +59,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'reboots in its own maintenance window when anything asks for it',
     // `rebootmgrctl set-strategy off` lasts only until the next reboot (rebootmgr: rebootmgrctl.1).
     off: mask('rebootmgr.service'),
-    isTame: async (shell) => {
+    isHarmless: async (shell) => {
       const texts = await Promise.all(REBOOTMGR_FILES.map((path) => shell.read(path)))
       return texts.some((text) => /^\s*strategy\s*=\s*off\b/m.test(text ?? ''))
     },
@@ -78,7 +78,7 @@ const REBOOTERS: readonly Rebooter[] = [
     unit: `${HAWKBIT}.service`,
     does: 'reboots at once, without a shutdown, after an update from hawkBit',
     off: `sed -i 's/^ *post_update_reboot *=.*/post_update_reboot = false/' ${HAWKBIT_FILE} && systemctl restart ${HAWKBIT}`,
-    isTame: async (shell) =>
+    isHarmless: async (shell) =>
       // The updater treats 1, yes and true as enabled (rauc-hawkbit-updater: config-file.c).
       !/^\s*post_update_reboot\s*=\s*(1|yes|true)\s*$/im.test((await shell.read(HAWKBIT_FILE)) ?? ''),
   },
@@ -87,35 +87,35 @@ const REBOOTERS: readonly Rebooter[] = [
     unit: 'update-engine.service',
     does: 'writes Flatcar’s updates over this machine’s fallback partition, and the next reboot boots them',
     off: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
-    isTame: async (shell) => /^SERVER=disabled$/m.test((await shell.read(FLATCAR_FILE)) ?? ''),
+    isHarmless: async (shell) => /^SERVER=disabled$/m.test((await shell.read(FLATCAR_FILE)) ?? ''),
   },
   {
     unit: 'zincati.service',
     does: 'updates this system, then reboots',
     off: mask('zincati.service'),
     // With updates disabled, Zincati stays active and reports that in its status (zincati: update_agent/actor.rs).
-    isTame: (shell) =>
+    isHarmless: (shell) =>
       prints(shell, /disabled by configuration/, 'systemctl', 'show', '-p', 'StatusText', 'zincati.service'),
   },
   {
     unit: 'rpm-ostreed-automatic.timer',
     does: 'updates this system, then reboots',
     off: mask('rpm-ostreed-automatic.timer'),
-    isTame: async (shell) =>
+    isHarmless: async (shell) =>
       !/^\s*AutomaticUpdatePolicy\s*=\s*apply\b/m.test((await shell.read('/etc/rpm-ostreed.conf')) ?? ''),
   },
   {
     unit: 'apt-daily-upgrade.timer',
     does: 'reboots after updates that ask for it (unattended-upgrades)',
     off: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
-    isTame: async (shell) =>
+    isHarmless: async (shell) =>
       !(await prints(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
   },
   ...['dnf-automatic.timer', 'dnf-automatic-install.timer', 'dnf5-automatic.timer'].map((unit) => ({
     unit,
     does: 'reboots after updates',
     off: `sed -i 's/^ *reboot *=.*/reboot = never/' ${DNF_FILE}`,
-    isTame: async (shell: Shell) => !/^\s*reboot\s*=\s*when-/m.test((await shell.read(DNF_FILE)) ?? ''),
+    isHarmless: async (shell: Shell) => !/^\s*reboot\s*=\s*when-/m.test((await shell.read(DNF_FILE)) ?? ''),
   })),
   {
     // kairos-agent starts this unit if the cloud-config has `phonehome:` (kairos-agent: internal/phonehome).
@@ -123,7 +123,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
     // Delete the unit file first. kairos-agent writes it to /etc at each boot, where it prevents masking.
     off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
-    isTame: async (shell) => {
+    isHarmless: async (shell) => {
       const asked = ['config', 'get', 'phonehome.allowed_commands']
       const { exitCode, stdout } = await shell.run('kairos-agent', asked).catch(() => NO_OUTPUT)
       const allowed = stdout.trim()
@@ -136,7 +136,7 @@ const REBOOTERS: readonly Rebooter[] = [
     unit: 'snapd.service',
     does: 'refreshes the kernel and the base of Ubuntu Core, then reboots',
     off: 'snap refresh --hold',
-    isTame: async (shell) =>
+    isHarmless: async (shell) =>
       // snapd reboots only on Ubuntu Core. On other systems, snaps are not part of the boot.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
       (await prints(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
@@ -158,13 +158,13 @@ export async function findRebooters(shell: Shell, among = REBOOTERS): Promise<re
   const states = stdout.split('\n')
   const found: Rebooter[] = []
   for (const [i, rebooter] of among.entries()) {
-    if (/^activ(e|ating)$/.test(states[i] ?? '') && (await rebooter.isTame?.(shell)) !== true)
+    if (/^activ(e|ating)$/.test(states[i] ?? '') && (await rebooter.isHarmless?.(shell)) !== true)
       found.push(rebooter)
   }
   return found
 }
 
-export async function refuseBesideAutoReboot(shell: Shell): Promise<void> {
+export async function rejectAutoRebooters(shell: Shell): Promise<void> {
   const [found] = await findRebooters(shell, REBOOT_WHEN_STAGED)
   if (found === undefined) return
   throw new SlotError(

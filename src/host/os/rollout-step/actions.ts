@@ -9,7 +9,13 @@ import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '.
 import { armedIn, drainedFor, inSlot, isLeftArmed, stagedIn } from './facts.ts'
 import { RebootRequest } from './reboot.ts'
 import { RecoveryRenewal } from './recovery.ts'
-import { isOnTrial, type OffTrial, type RolloutStepRecord, type Turn, withdrawn } from './rollout-step.ts'
+import {
+  isOnTrial,
+  type OffTrial,
+  type RolloutStepRecord,
+  type RolloutStepState,
+  withdrawn,
+} from './rollout-step.ts'
 
 export interface CarriedConfig {
   /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */
@@ -301,5 +307,5 @@ export class RolloutStepActions {
 const SAME_AGAIN = 'rebooted to go back, but booted the same system again'
 const NOT_BOOTED = 'was told to reboot into the image, but booted what it ran before'
 
-const hasFailed = (turn: Turn, attempt: number): boolean =>
+const hasFailed = (turn: RolloutStepState, attempt: number): boolean =>
   (turn.kind === 'refused' || turn.kind === 'fallen') && turn.attempt === attempt

@@ -1,7 +1,7 @@
 /** Derives the OS status that is reported to the core from the slot status and the state of the rollout step. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
-import type { RolloutStepMemory, Turn } from './rollout-step.ts'
+import type { RolloutStepMemory, RolloutStepState } from './rollout-step.ts'
 
 export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
   const here = slots.find(
@@ -22,14 +22,18 @@ export function stagedIn(
 }
 
 /** Returns the attempt for which the machine is drained and ready to reboot, or null. */
-export function drainedFor(turn: Turn, { trial }: SlotStatus, { armReboots }: EngineTraits): number | null {
+export function drainedFor(
+  turn: RolloutStepState,
+  { trial }: SlotStatus,
+  { armReboots }: EngineTraits,
+): number | null {
   if (turn.kind !== 'ready' && turn.kind !== 'down') return null
   return turn.undoes !== null || armReboots || trial?.attempt === turn.attempt ? turn.attempt : null
 }
 
 /** Returns the upgrade attempt whose image boots next, if that can be undone without a reboot. */
 export function armedIn(
-  turn: Turn,
+  turn: RolloutStepState,
   { trial, booted, next }: SlotStatus,
   { rollbackReboots }: EngineTraits,
 ): number | null {

@@ -9,7 +9,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import type { RolloutStepMemory, Turn } from './rollout-step.ts'
+import type { RolloutStepMemory, RolloutStepState } from './rollout-step.ts'
 
 const attemptSchema = z.number().int()
 const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string().nullable() })
@@ -80,7 +80,7 @@ const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
 })
 
 /** Converts a state to rollout.json fields. Every release reads a null boot ID as "in an earlier boot". */
-function encodeState(turn: Turn): Partial<Done> {
+function encodeState(turn: RolloutStepState): Partial<Done> {
   if (turn.kind === 'idle') return {}
   const { attempt } = turn
   const before = { attempt, bootId: null }
@@ -119,7 +119,7 @@ function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
 }
 
 /** Reconstructs the state of the rollout step from the stored fields, using the newest attempt in any field. */
-function decodeState(done: Done, tried: SecondTry | null): Turn {
+function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
   const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
   const attempts = [...named, takenBack, tried?.ran, tried?.again].filter((each) => each != null)

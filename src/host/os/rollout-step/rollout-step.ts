@@ -34,7 +34,7 @@ interface Directed extends Attempted {
   readonly undoes: number | null
 }
 
-export type Turn =
+export type RolloutStepState =
   | { readonly kind: 'idle' }
   /** The system's update tool is installing the image, which also sets the image to boot next. */
   | (InBoot & { readonly kind: 'staging' })
@@ -61,9 +61,9 @@ export type Turn =
   | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
 
 /** The states outside a trial boot. Only these states allow staging another image or changing the next boot. */
-export type OffTrial = Exclude<Turn, { readonly kind: 'trial' | 'leaving' }>
+export type OffTrial = Exclude<RolloutStepState, { readonly kind: 'trial' | 'leaving' }>
 
-export const isOnTrial = (turn: Turn): turn is Exclude<Turn, OffTrial> =>
+export const isOnTrial = (turn: RolloutStepState): turn is Exclude<RolloutStepState, OffTrial> =>
   turn.kind === 'trial' || turn.kind === 'leaving'
 
 interface Before {
@@ -75,10 +75,10 @@ interface Before {
   readonly withdrawn: OffTrial['kind']
   readonly refused: OffTrial['kind']
 }
-type Reached = Extract<Turn, { readonly kind: keyof Before }>
+type Reached = Extract<RolloutStepState, { readonly kind: keyof Before }>
 
 export interface RolloutStepMemory {
-  readonly turn: Turn
+  readonly turn: RolloutStepState
   /** The most recently staged image and the number of its rollout. */
   readonly image: { readonly number: number; readonly digest: string } | null
   /** Whether muster has drained this machine and has not uncordoned it yet. */
@@ -91,7 +91,13 @@ export interface RolloutStepMemory {
  * The states that take effect only after fsync, because the next boot relies on them. Other states take effect even if
  * they cannot be saved, because the image to roll back may have filled the disk.
  */
-const DURABLE_STATES: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
+const DURABLE_STATES: ReadonlySet<RolloutStepState['kind']> = new Set([
+  'staging',
+  'ready',
+  'down',
+  'again',
+  'refused',
+])
 
 export class RolloutStepRecord {
   readonly #directory: string
@@ -108,7 +114,7 @@ export class RolloutStepRecord {
     return new RolloutStepRecord(directory, await readRolloutStep(directory), log)
   }
 
-  get turn(): Turn {
+  get turn(): RolloutStepState {
     return this.#known.turn
   }
 
@@ -126,7 +132,7 @@ export class RolloutStepRecord {
 
   /** Performs a state transition. `from` must be the current state, and only valid transitions compile. */
   async move<To extends Reached>(
-    from: Extract<Turn, { readonly kind: Before[To['kind']] }>,
+    from: Extract<RolloutStepState, { readonly kind: Before[To['kind']] }>,
     to: To,
   ): Promise<void> {
     if (from !== this.turn)
@@ -149,7 +155,7 @@ export class RolloutStepRecord {
     } else await this.#setState(afterBoot(turn, status.bootId))
   }
 
-  async #setState(turn: Turn): Promise<void> {
+  async #setState(turn: RolloutStepState): Promise<void> {
     if (isDeepStrictEqual(turn, this.turn)) return
     const again = turn.kind === 'again' ? { digest: turn.digest, attempt: turn.attempt } : null
     const known = { ...this.#known, turn, retried: again ?? this.#known.retried }
@@ -168,14 +174,14 @@ export class RolloutStepRecord {
 
 type Trial = NonNullable<SlotStatus['trial']>
 
-function onTrial(turn: Turn, { attempt, digest, triesLeft }: Trial): Turn {
+function onTrial(turn: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
   const isSame = turn.kind !== 'idle' && turn.attempt === attempt
   const wasOrdered = 'isOrdered' in turn ? turn.isOrdered : turn.kind === 'down' || turn.kind === 'up'
   return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
 }
 
 /** Returns whether the fallback belongs to the latest rollout step, or to a later step that was never recorded. */
-function isNewFallback(turn: Turn, { attempt }: Fallback, bootId: string | null): boolean {
+function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
   // A step that began in this boot has no outcome yet, so the fallback belongs to an earlier trial boot.
   if ('bootId' in turn && turn.bootId === bootId) return false
   if (turn.kind === 'idle' || attempt > turn.attempt) return true
@@ -187,7 +193,7 @@ function isNewFallback(turn: Turn, { attempt }: Fallback, bootId: string | null)
  * Returns whether a failed trial boot may be retried. The boot loader cannot tell a power cut from a crash, so an image
  * in which muster ran without rejecting it gets one more trial, which needs the servers' permission again.
  */
-function mayRepeat(turn: Turn, { attempt, reason }: Fallback): boolean {
+function mayRepeat(turn: RolloutStepState, { attempt, reason }: Fallback): boolean {
   if (reason === 'unhealthy' || reason === 'unreadable') return false
   const isSameAttempt = turn.kind !== 'idle' && turn.attempt === attempt
   if (isSameAttempt && (turn.kind === 'leaving' || turn.kind === 'fallen')) return false
@@ -199,13 +205,15 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /** Returns the state of a cancelled step. For a rollback it names the undone attempt, so that it is not a failure. */
-export const withdrawn = (turn: Exclude<Turn, { readonly kind: 'idle' }>): Turn & { kind: 'withdrawn' } => ({
+export const withdrawn = (
+  turn: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
+): RolloutStepState & { kind: 'withdrawn' } => ({
   kind: 'withdrawn',
   attempt: ('undoes' in turn ? turn.undoes : null) ?? turn.attempt,
 })
 
 /** Returns the next state when the slots report neither a running trial boot nor a new fallback. */
-function afterBoot(turn: Turn, bootId: string | null): Turn {
+function afterBoot(turn: RolloutStepState, bootId: string | null): RolloutStepState {
   switch (turn.kind) {
     case 'staging':
     case 'ready':

@@ -159,7 +159,7 @@ const needsRegistry = (kind: SlotKind): SlotError =>
 const BY_FILE: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
 
 /** Rejects an unsupported or unsigned file before the user uploads gigabytes of data. */
-export function refuseUnfitFile(
+export function validateUpload(
   { form, isSigned }: UploadRequest,
   { kind, keys }: Pick<OfferOptions, 'kind' | 'keys'>,
 ): void {

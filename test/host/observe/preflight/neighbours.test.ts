@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { NeighbourReport } from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
-import { FORGET_MS, LASTS_MS, Neighbours } from '../../../../src/host/observe/preflight/neighbours.ts'
+import { FORGET_MS, Neighbours, REPORT_AFTER_MS } from '../../../../src/host/observe/preflight/neighbours.ts'
 
 const WORD: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
 const hear = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
@@ -28,7 +28,7 @@ describe('of the neighbours', () => {
     expect(told(hear({ lost: ['mesh', 'of another release'] }))).toMatchObject([
       { code: 'firewall.mesh-here', hint: expect.stringContaining('ufw allow in on muster0') },
     ])
-    sender.forgetBut(new Set(['peer']))
+    sender.retainOnly(new Set(['peer']))
     expect(sender.lostTo('peer', 30_000)).toEqual(['udp'])
     sender.tried('peer', 'udp', true, 30_000)
     expect(told(sender, 30_000)).toEqual([])
@@ -54,12 +54,12 @@ describe('of the neighbours', () => {
     const neighbours = hear({ now: 1_300_000 })
     expect(told(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
-    neighbours.hear('peer', { ...WORD, now: 1_330_000 }, 1_030_000, LASTS_MS)
-    const [problem] = told(neighbours, LASTS_MS)
+    neighbours.hear('peer', { ...WORD, now: 1_330_000 }, 1_030_000, REPORT_AFTER_MS)
+    const [problem] = told(neighbours, REPORT_AFTER_MS)
     expect(problem).toMatchObject({ code: 'clock.differs.rack-2' })
     expect(problem?.message).toContain('rack-2 is 300 s ahead of')
-    neighbours.hear('peer', { ...WORD, now: 1_070_000 }, 1_040_000, LASTS_MS + 10_000)
-    expect(told(neighbours, LASTS_MS + 10_000)).toEqual([])
+    neighbours.hear('peer', { ...WORD, now: 1_070_000 }, 1_040_000, REPORT_AFTER_MS + 10_000)
+    expect(told(neighbours, REPORT_AFTER_MS + 10_000)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(false)
   })
 

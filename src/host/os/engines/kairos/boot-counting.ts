@@ -3,7 +3,7 @@
  * GRUB configuration falls back after one unconfirmed boot. config/grub.cfg counts trial boots in `muster_tries`, and
  * all other boots in `muster_active` and `muster_passive`.
  */
-import type { BootedSlot, FallCause } from './booted-slot.ts'
+import type { BootedSlot, FallbackTrigger } from './booted-slot.ts'
 import type { GrubEnv } from './grub-env.ts'
 
 const ENABLE = 'enable_boot_assessment'
@@ -82,10 +82,10 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
 export const uncounted = (): Record<string, null> => ({ [ACTIVE]: null, [PASSIVE]: null, [STOOD_IN]: null })
 
 /** Returns why GRUB fell back. The grub.cfg of 0.1.0 records an unloadable slot in a variable, not a kernel option. */
-export function fallOf(
+export function fallbackTriggerOf(
   { slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>,
   env: GrubEnv,
-): FallCause | undefined {
+): FallbackTrigger | undefined {
   const isNoted = slot === 'passive' && env.get(WHY) === 'unreadable' && env.get(ENABLE) !== 'yes'
   return fell ?? (isNoted ? 'unreadable' : undefined)
 }

@@ -9,13 +9,13 @@ export interface BootedSlot {
   readonly isAfterFailure: boolean
   readonly bootId: string
   /** Why GRUB fell back to this slot. Absent if the slot is the default or was selected manually. */
-  readonly fell?: FallCause | undefined
+  readonly fell?: FallbackTrigger | undefined
 }
 
 /** Why GRUB skipped an already confirmed system: three boots in a row failed, or GRUB cannot load its image. */
-export type FallCause = 'boots' | 'unreadable'
+export type FallbackTrigger = 'boots' | 'unreadable'
 
-export function fallCause(commandLine: string): FallCause | undefined {
+export function fallCause(commandLine: string): FallbackTrigger | undefined {
   const words = commandLine.trim().split(/\s+/)
   return (['boots', 'unreadable'] as const).find((cause) => words.includes(`muster.fell=${cause}`))
 }

@@ -87,7 +87,7 @@ export class KairosEngine implements SlotEngine {
       const hasFailed = fallback !== null && image?.digest === fallback.from
       // Mark an active slot that failed to boot as bad, so that an upgrade to the same image does not reuse it.
       const wasSkipped =
-        booted.slot === 'passive' && assessment.fallOf(booted, facts.assessment) !== undefined
+        booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, facts.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || wasSkipped)
       const state = isTrial ? 'trial' : isBad ? 'bad' : 'good'
       return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }

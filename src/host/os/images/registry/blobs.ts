@@ -28,7 +28,7 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
       const index = await reading(readFile(join(directory, 'index.json')), name)
       return tag === null ? index : taggedRoot(index, tag, name)
     },
-    document: async (descriptor) => readFile(await file(checkedSmall(descriptor, name))),
+    document: async (descriptor) => readFile(await file(requireSmall(descriptor, name))),
     file,
   }
 }
@@ -51,7 +51,7 @@ export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8A
   )
 }
 
-export function checkedSmall(descriptor: OciDescriptor, name: string): OciDescriptor {
+export function requireSmall(descriptor: OciDescriptor, name: string): OciDescriptor {
   if (descriptor.size <= DOCUMENT_BYTES_MAX) return descriptor
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',

@@ -13,7 +13,7 @@ import { reasonOf } from '../../../downloads/origin.ts'
 import { SlotError } from '../../slot-engine.ts'
 import type { OciDescriptor } from '../oci.ts'
 import { authenticatedRequests, LIMITED, RegistryError, readBounded } from './authentication.ts'
-import { checkedSmall, checkFile, damaged, type ImageBlobs } from './blobs.ts'
+import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
 import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
 export interface RegistryOptions {
@@ -157,7 +157,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   }
 
   const document = async (descriptor: OciDescriptor): Promise<Uint8Array> => {
-    checkedSmall(descriptor, name)
+    requireSmall(descriptor, name)
     const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
     const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
     const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED } : {})

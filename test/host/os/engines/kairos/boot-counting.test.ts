@@ -1,6 +1,10 @@
 /** The table of docs/protocol.md. boot-counting.slow.test.ts plays it with the real GRUB. */
 import { expect, it } from 'vitest'
-import { afterBoot, fallOf, triesLeft } from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
+import {
+  afterBoot,
+  fallbackTriggerOf,
+  triesLeft,
+} from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
 
 const STANDS_IN = { muster_active: '2', muster_passive: null, muster_stood_in: 'passive' }
 
@@ -33,5 +37,5 @@ it.each([
 })
 
 it('an old GRUB’s note of an unreadable system does not explain a boot of recovery', () => {
-  expect(fallOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
+  expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })
