@@ -32,8 +32,8 @@ export function createBugs(log: WriteLog, withoutSecrets: (text: string) => stri
       const problem: HostProblem = {
         code: `bug.${part}`,
         severity: 'warning',
-        message: `a bug in muster keeps it from showing a part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
-        hint: 'the cluster goes on; please report this with the event `bug.found` of `muster logs`',
+        message: `a bug prevents muster from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
+        hint: 'the cluster keeps running; please report this bug with the `bug.found` event from `muster logs`',
       }
       seen.set(part, { problem, lastAt: performance.now() })
       log('error', 'bug.found', { message: problem.message, stack: withoutSecrets(stackOf(error)) })

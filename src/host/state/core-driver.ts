@@ -173,7 +173,10 @@ const UNSURVEYED: RecoverySurvey = {
   era: null,
   nodes: [],
   proposal: null,
-  refused: { message: 'the daemon stopped before it had asked the others', hint: 'start it, and try again' },
+  refused: {
+    message: 'the daemon stopped before it had contacted the other machines',
+    hint: 'start it, and try again',
+  },
 }
 
 const clock = (): Millis => millis(Math.round(performance.now()))

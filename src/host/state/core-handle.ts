@@ -24,7 +24,7 @@ export class CoreHandle {
   }
 
   get driver(): CoreDriver {
-    if (this.#driver === null) throw new Error('the core was asked before it began')
+    if (this.#driver === null) throw new Error('the core was used before it was started')
     return this.#driver
   }
 

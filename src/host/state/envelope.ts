@@ -19,7 +19,7 @@ export type OpenedEnvelope =
 
 export function envelop(magic: string, version: number, body: Uint8Array): Uint8Array {
   if (body.length > BODY_MAX)
-    throw new RangeError(`${body.length} bytes are more than a file of muster holds`)
+    throw new RangeError(`${body.length} bytes exceed the size limit of a state file`)
   const prefix = Buffer.alloc(PREFIX_LENGTH)
   prefix.write(magic, 'latin1')
   prefix.writeUInt32BE(version, MAGIC_LENGTH)
@@ -31,7 +31,7 @@ export function openEnvelope(magic: string, version: number, bytes: Uint8Array):
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   if (file.length === 0) return damaged('it is empty')
   if (file.length < HEADER_LENGTH) return damaged(`it ends after ${file.length} bytes, within its header`)
-  if (file.toString('latin1', 0, MAGIC_LENGTH) !== magic) return damaged('it is not a file of this kind')
+  if (file.toString('latin1', 0, MAGIC_LENGTH) !== magic) return damaged('its header has the wrong file type')
   const written = file.readUInt32BE(MAGIC_LENGTH)
   const length = file.readUInt32BE(MAGIC_LENGTH + 4)
   const body = file.subarray(HEADER_LENGTH)

@@ -119,10 +119,7 @@ async function readState<T>(directory: string, format: StateFormat<T>): Promise<
     return { kind: 'state', value: format.parse(decode(opened.body)), version: opened.version }
   } catch (error) {
     const reason = errorText(error)
-    return await setAside(
-      path,
-      `its checksum is right, but muster does not write such content (${reason.slice(0, 300)})`,
-    )
+    return await setAside(path, `its checksum is right, but its content is invalid (${reason.slice(0, 300)})`)
   }
 }
 
@@ -137,7 +134,7 @@ async function begin<T>(directory: string, path: string): Promise<LoadedState<T>
     .sort(compareText)
     .at(-1)
   const keptAs = kept === undefined ? null : join(directory, kept)
-  const what = `${path} is missing, although this node has an identity: its promises and votes are unknown`
+  const what = `${path} is missing, although this node has an identity: its earlier consensus votes are unknown`
   return {
     kind: 'damaged',
     what: keptAs === null ? what : `${what}; a state that could not be read is kept as ${keptAs}`,

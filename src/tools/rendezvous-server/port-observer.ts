@@ -44,7 +44,7 @@ export class PortObserver {
       return await stream.close({ signal })
     }
     const seen = Promise.withResolvers<string>()
-    const abort = (): void => seen.reject(new Error('nothing was seen'))
+    const abort = (): void => seen.reject(new Error('no WireGuard handshake arrived'))
     signal.addEventListener('abort', abort)
     stream.addEventListener('close', abort)
     // Avoid an unhandled rejection if the promise fails before it is awaited.

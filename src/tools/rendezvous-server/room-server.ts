@@ -65,7 +65,7 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
   /** Returns the quota of a pair's relayed stream, against which the pair's UDP traffic also counts. */
   const quotaOf = (pair: string): RelayQuota => {
     const quota = [...relayed.values()].find((each) => each.pair === pair)?.quota
-    if (quota === undefined) throw new Error('nothing is carried between the two')
+    if (quota === undefined) throw new Error('the two machines have no relayed stream')
     return quota
   }
 
@@ -161,7 +161,8 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
   await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
   const servePort = async (stream: Stream, connection: Connection): Promise<void> => {
     const member = memberOf(connection)
-    if (member === undefined || (await sockets.renew()) === null) throw new Error('nothing can be seen')
+    if (member === undefined || (await sockets.renew()) === null)
+      throw new Error('no session or no UDP socket')
     await portObserver.serve(stream, member.client)
   }
   await node.handle(
@@ -173,7 +174,7 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
   const idleTimer = setInterval(() => {
     const idleSince = performance.now() - IDLE_MS
     for (const [stream, { quota }] of relayed)
-      if (quota.passedAt < idleSince) stream.abort(new Error('nothing passes'))
+      if (quota.passedAt < idleSince) stream.abort(new Error('the relayed stream is idle'))
   }, IDLE_CHECK_MS)
   return () => {
     clearInterval(idleTimer)

@@ -12,13 +12,13 @@ export async function loadOrCreateServerKey(path: string): Promise<PrivateKey> {
   try {
     const kept = await readIfThere(path)
     const text = kept === null ? randomBytes(32).toString('hex') : Buffer.from(kept).toString('latin1').trim()
-    if (!/^[0-9a-f]{64}$/.test(text)) throw new Error('the file contains something else')
+    if (!/^[0-9a-f]{64}$/.test(text)) throw new Error('the file does not contain a key of 64 hex digits')
     if (kept === null) {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 })
       await writeDurably(path, text)
     }
     return await generateKeyPairFromSeed('Ed25519', Buffer.from(text, 'hex'))
   } catch (error) {
-    throw storeErrorOf(error, `cannot keep the key of this rendezvous server in ${path}`)
+    throw storeErrorOf(error, `cannot load or save the key of this rendezvous server in ${path}`)
   }
 }

@@ -49,7 +49,7 @@ function bytesOf(path: string): Buffer {
   } catch (error) {
     throw new Error(`the keys cannot be read: ${errorText(error)}`, { cause: error })
   }
-  throw new Error(`${path} is not a file of keys`)
+  throw new Error(`${path} is not an S3 credentials file`)
 }
 
 function keysOf(values: Values): S3Keys | null {

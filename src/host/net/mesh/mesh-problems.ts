@@ -25,7 +25,7 @@ export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): Mes
   failure(
     'mesh.range-overlap',
     `the mesh range ${cidr} overlaps the local route ${dst} through ${dev}, so muster does not create the mesh interface`,
-    'set vpn.cidr to a free range before the cluster is founded, or change the local network',
+    'set vpn.cidr to a free range before the cluster is formed, or change the local network',
   )
 
 /** The error for a local network that appeared inside the mesh range after the mesh was already up. */
@@ -33,7 +33,7 @@ export const rangeTaken = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshE
   failure(
     'mesh.range-taken',
     `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members with such an address, and has no mesh after a reboot`,
-    'give that network another range, for example in its router’s settings; the mesh range cannot change after the founding',
+    'give that network another range, for example in its router’s settings; the mesh range cannot change after the cluster is formed',
   )
 
 export const toolMissing = (tool: string): MeshError =>
@@ -84,7 +84,7 @@ export const portTaken = (port: number): MeshError =>
   failure(
     'mesh.port-taken',
     `UDP port ${port} is taken by another program`,
-    `end the program that \`ss -ulpn sport = :${port}\` names, or give muster another port`,
+    `stop the program that \`ss -ulpn sport = :${port}\` names, or give muster another port`,
   )
 
 export const nameTaken = (name: string, kind: string): MeshError =>

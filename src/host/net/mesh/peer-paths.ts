@@ -86,7 +86,7 @@ export class PeerPaths implements SharedPathState {
       path?.accept(stream, network)
       if (path !== null) return
       this.#ports.count('mesh.relay.stranger')
-      stream.abort(new Error('no member of the mesh'))
+      stream.abort(new Error('not a member of the mesh'))
     }
     await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
   }

@@ -333,7 +333,7 @@ class RoomSession {
 
   /** Closes a failed session, along with all connections that are relayed through it. */
   #leave(): void {
-    this.#current?.connection.abort(new Error('the session is given up'))
+    this.#current?.connection.abort(new Error('the rendezvous session failed'))
     this.#current = null
   }
 }

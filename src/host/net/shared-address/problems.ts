@@ -3,7 +3,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =
-  'If it is kube-vip on a server: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
+  'If kube-vip on a server uses the address: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
 
 /** Reports that another machine already uses the shared address. `mac` is null if unknown. */
 export const taken = (address: string, mac: string | null): HostProblem => ({
@@ -38,5 +38,5 @@ export const notSet = (address: string, why: string): HostProblem => ({
   code: 'address.not-set',
   severity: 'error',
   message: `cannot set or remove the shared address ${address} on this machine: ${why}`,
-  hint: 'another server takes it meanwhile; fix this error, so that this server can hold it again',
+  hint: 'another server takes over the address meanwhile; fix this error, so that this server can hold it again',
 })

@@ -91,7 +91,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
     return document
   } catch (error) {
     // Keep only the error's name, because a parser's message may quote the secret key bytes.
-    throw damagedIdentity(path, 'its checksum is right, but muster does not write such content', {
+    throw damagedIdentity(path, 'its checksum is right, but its content is invalid', {
       cause: nameOf(error),
     })
   }

@@ -82,7 +82,7 @@ describe('of keys that cannot be used a person hears the cause:', () => {
 
   it('that the file is missing, or no file', () => {
     expect(() => readKeys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
-    expect(() => readKeys('/dev')).toThrow(/not a file of keys/)
+    expect(() => readKeys('/dev')).toThrow(/not an S3 credentials file/)
   })
 })
 

@@ -216,7 +216,7 @@ export class TcpTunnel {
       if (message !== null) this.#ports.onWord(message)
       return
     }
-    if (!isWireguardMessage(frame)) throw new RangeError('no message of WireGuard’s')
+    if (!isWireguardMessage(frame)) throw new RangeError('not a WireGuard message')
     this.#toWireguard(frame)
   }
 

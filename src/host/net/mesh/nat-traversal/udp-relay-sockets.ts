@@ -145,5 +145,5 @@ const portTaken = (port: number): HostProblem => ({
   code: 'network.relay-port-taken',
   severity: 'warning',
   message: `UDP port ${port} is taken by another program, so this machine relays for others over TCP, which is slower`,
-  hint: `end the program that \`ss -ulpn sport = :${port}\` names, or choose another port under muster.listen`,
+  hint: `stop the program that \`ss -ulpn sport = :${port}\` names, or choose another port under muster.listen`,
 })

@@ -81,7 +81,7 @@ function virtualIps(interfaces: Interfaces): Set<string> {
   return new Set(found.map(({ address }) => address))
 }
 
-/** Whether the CIDR is an IPv4 /32. An IPv6 /128 does not count, because DHCPv6 assigns ordinary addresses so. */
+/** Whether the CIDR is an IPv4 /32. IPv6 does not count, because ordinary DHCPv6 addresses are /128. */
 const isHostRoute = (cidr: string): boolean => cidr.endsWith('/32') && !cidr.includes(':')
 
 /** Whether the LAN overlaps a pod or Service range. Kubernetes cannot start then, but peers must still connect. */

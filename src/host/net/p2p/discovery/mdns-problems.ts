@@ -20,8 +20,8 @@ export function multicastProblem(
     return {
       code: 'network.no-interface',
       severity: 'warning',
-      message: 'no network card has a link and an address, so mDNS cannot find other machines',
-      hint: `check its cable and the switch, ${PEERS_HINT}`,
+      message: 'no network interface has a link and an address, so mDNS cannot find other machines',
+      hint: `check the network cable and the switch, ${PEERS_HINT}`,
     }
   }
   if (outward.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {
