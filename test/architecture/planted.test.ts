@@ -42,7 +42,7 @@ describe('an import against the arrows is found', () => {
     ],
     ['src/cli/planted.ts', "import '../host/driver.ts'", 'cli must not import src/host/driver.ts'],
     ['src/main.ts', "import '../test/lab/lab.ts'", 'main must not import test/lab/lab.ts'],
-    ['sim/planted.ts', "import '../test/core/stories.ts'", 'sim must not import test/core/scenarios.ts'],
+    ['sim/planted.ts', "import '../test/core/scenarios.ts'", 'sim must not import test/core/scenarios.ts'],
     ['scripts/planted.ts', "import '../src/main.ts'", 'scripts must not import src/main.ts'],
     ['src/host/os/planted.ts', 'export const a = (b: string) => import(b)', 'no tool can follow it'],
     ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is a layer above it'],

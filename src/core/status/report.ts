@@ -1,4 +1,5 @@
 /** Builds the status document and the readable history from a node's state. */
+
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
 import { LEVEL, levelOf } from '../base/levels.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
@@ -9,6 +10,7 @@ import { certifiedOf, planOf } from '../consensus/voters.ts'
 import { freshRecords, presentRecords, recordOf } from '../gossip/gossip.ts'
 import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
+import type { Member } from '../plan/genesis.ts'
 import { RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isSpaceAlarm } from '../plan/space-alarm.ts'
@@ -166,23 +168,33 @@ const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
   'era.conflict',
 ])
 
+/** A member of the plan, with what this machine knows from heartbeats. */
+export interface ClusterMember
+  extends Pick<Member, 'id' | 'name' | 'address' | 'role'>,
+    Pick<StatusNode, 'stage' | 'alive' | 'rttMs'> {}
+
+/** Returns the plan's members, including this machine, sorted by name. */
+export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =>
+  (planOf(state)?.members ?? [])
+    .map(({ id, name, address, role }) => ({
+      id,
+      name,
+      address,
+      role,
+      stage: id === state.id ? stageOf(state, now) : (state.heartbeats.view.nodes.get(id)?.stage ?? null),
+      alive: isAlive(state, id, now),
+      rttMs: rttTo(state.mesh, id) ?? undefined,
+    }))
+    .sort(byName)
+
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
-  const listed = plan.members.map(
+  const listed = clusterMembers(state, now).map(
     (member): StatusNode => ({
-      id: member.id,
-      name: member.name,
-      address: member.address,
-      role: member.role,
-      stage:
-        member.id === state.id
-          ? stageOf(state, now)
-          : (state.heartbeats.view.nodes.get(member.id)?.stage ?? null),
-      alive: isAlive(state, member.id, now),
+      ...member,
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       lastSeenMs: lastSeen(state, member.id, now),
       path: pathTo(state, plan, member.id, now),
-      rttMs: rttTo(state.mesh, member.id) ?? undefined,
       ...relayTo(state, plan, member.id),
       ...versionOf(state, member.id),
       os: osSeen(state, member.id),
@@ -204,7 +216,7 @@ export function otherMembers(
   return others.map(({ id }) => ({ id, alive: isAlive(state, id, now), isFar: isFar(id) }))
 }
 
-const byName = (a: StatusNode, b: StatusNode): number =>
+const byName = <Node extends Pick<StatusNode, 'id' | 'name'>>(a: Node, b: Node): number =>
   compareText(a.name, b.name) || compareText(a.id, b.id)
 
 function pendingNodes(state: NodeState, now: Millis): StatusNode[] {

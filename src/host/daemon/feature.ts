@@ -8,8 +8,10 @@ import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
 import type { BoundRoute } from '../api/routing.ts'
 import type { DaemonView } from '../api/view.ts'
+import type { Clock } from '../base/clock.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
@@ -41,6 +43,7 @@ export interface FeatureContext
   /** The base's API, for features that offer another front end to it. */
   readonly view: DaemonView
   readonly ask: AskPeer
+  readonly clock: Clock
   readonly log: WriteLog
   readonly count: Metrics['count']
   readonly onBug: OnBug
@@ -48,6 +51,8 @@ export interface FeatureContext
   readonly origin: OriginOptions
   /** The plan's settings, or the configured settings before there is a plan. */
   settings(): ClusterSettings
+  /** The plan's members, including this machine. Empty before there is a plan. */
+  members(): readonly ClusterMember[]
   withoutSecrets(text: string): string
 }
 

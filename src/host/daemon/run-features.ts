@@ -1,6 +1,7 @@
 /** Starts the features, and connects them to the daemon. */
 
 import type { DaemonView } from '../api/view.ts'
+import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
 import type { Parts } from './parts.ts'
@@ -22,6 +23,8 @@ export function runFeatures(
     isNew: base.damaged === null && (base.durable?.genesis ?? null) === null,
     datastore: parts.distribution,
     view,
+    clock: SYSTEM_CLOCK,
+    members: parts.driver.clusterMembers,
     ask: view.askPeer,
     onBug: base.bugs.note,
     origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },

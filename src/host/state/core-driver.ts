@@ -2,6 +2,7 @@
  * Runs the event loop that feeds events to the pure core and performs the resulting effects. Each batch of events saves
  * the newest state once, and messages and other effects follow only after fsync.
  */
+
 import { performance } from 'node:perf_hooks'
 import type { Crypto } from '../../core/base/crypto.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from '../../core/base/ids.ts'
@@ -52,7 +53,8 @@ import type { Lacking } from '../../core/rollouts/apps-wait.ts'
 import type { ServingOrder } from '../../core/serving/state.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import { guarded } from '../../core/status/guard.ts'
-import { historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
+import { clusterMembers, historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
 import { noteHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'
@@ -115,6 +117,7 @@ export interface CoreDriver {
   /** Returns the newest certified plan. */
   plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
+  clusterMembers(): readonly ClusterMember[]
   /** Whether the node is in the plan. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
   /** Only servers may fetch manifests: they can contain Secrets, and anyone with the token can become an agent. */
@@ -453,6 +456,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       return { index, settings: withoutHeartbeat(plan.settings), before }
     },
     plan: () => planOf(state),
+    clusterMembers: () => clusterMembers(state, clock()),
     members: () => otherMembers(state, clock()),
     isMember: (id) => {
       const plan = planOf(state)
@@ -513,6 +517,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     settings: () => null,
     plan: () => null,
     members: () => [],
+    clusterMembers: () => [],
     isMember: () => false,
     targetsOf: () => [],
     mayHaveManifests: () => false,

@@ -47,6 +47,11 @@ async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
     isServer: (id) => id === machines[0]?.peer.id,
     handlers: () => [
       peerCall('logs', { follow: z.boolean() }, {}, answer),
+      peerCall('told', {}, { isRoutine: true }, () => []),
+      peerCall('support', {}, {}, function* () {
+        yield 'first'
+        throw new Error('the disk is gone')
+      }),
       peerCall('secret', {}, { isForServers: true }, () => ['key']),
     ],
     log: (_, event, { about, message }) => logged.push([event, about ?? message].join(' ').trim()),
@@ -167,10 +172,7 @@ describe('a question about a machine', () => {
 
   it('that no person asked is not logged, unless it fails', async () => {
     const one = await machine(words())
-    await machine(async function* () {
-      yield 'first'
-      if (about === 'support') throw new Error('the disk is gone')
-    })
+    await machine(words())
     await answered(one, 'rack-2', { about: 'told', ids: [] })
     expect(logged).toEqual([])
     await expect(answered(one, 'rack-2', { about: 'support' })).rejects.toThrow('it failed to answer')
