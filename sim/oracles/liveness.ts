@@ -273,7 +273,7 @@ function asksForPerson(world: World, machine: Machine): string | null {
   const isLost = machine.datastore.isStale()
   if (!isCopied && !isMisled && !isLost && !isKeptOut(world, keys.id, state.root)) return null
   const { problems, waitingFor } = machine.core.statusOf(state, machine.clock())
-  const waits = waitingFor.some((text) => text.includes('a person to approve'))
+  const waits = waitingFor.some((text) => text.includes('to approve this node'))
   return problems.find(({ code }) => PERSONAL.has(code))?.code ?? (waits ? 'node.pending' : null)
 }
 

@@ -155,7 +155,7 @@ describe('arguments', () => {
     ['--server=https://other:6443', 'muster decides which server initialises the cluster, and who joins it'],
     ['--token=abc', 'muster makes the tokens of k3s, and keeps them secret'],
     ['-t', 'muster makes the tokens of k3s, and keeps them secret'],
-    ['--cluster-reset', 'only a person may reset a datastore'],
+    ['--cluster-reset', 'only an operator may reset a datastore'],
     ['--data-dir=/x', 'use muster.distribution.data_dir instead'],
     [
       '--datastore-endpoint=postgres://x',

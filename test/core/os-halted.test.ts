@@ -42,7 +42,7 @@ describe('an agent that stays down in its turn', () => {
     expect(answerTo(stage, server, errand).hint).toContain(wayOut)
     expect(command(stage, server, { verb: 'act-break', attempt })).toBe('ok')
     expect(osIn(stage)).toMatchObject({ state: 'halted', under: [] })
-    expect(command(stage, server, { verb: 'act-break', attempt })).toMatch(/not under way/)
+    expect(command(stage, server, { verb: 'act-break', attempt })).toMatch(/not held/)
     expect(steer(stage, 'rollback')).toBe('ok')
     stage.workUntil(() => osIn(stage)?.moved.length === 4)
 

@@ -46,7 +46,7 @@ describe.for(['server', 'agent'] as const)('a window that closes in the turn of 
     expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
     expect(holderOf(stage, role)).toBe(holder)
     const shown = statusIn(stage, holder).rollout?.nodes.find(({ state }) => state === 'changing')
-    expect(shown?.detail).toBe('missed its maintenance window, 02:00-05:00, and gives its turn back')
+    expect(shown?.detail).toBe('missed its maintenance window, 02:00-05:00, and postpones its rollout step')
     stage.workUntil(() => holderOf(stage, role) === undefined)
     expect(planOf(stage)).toMatchObject({ os: { state: 'running', failed: [] } })
     expect(planOf(stage).history.at(-1)?.cause).toBe('declined')

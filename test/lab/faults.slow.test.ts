@@ -169,7 +169,7 @@ describe('a state directory', () => {
     expect(problem.hint).toContain('--state')
     const status = await untilStage(host, 'blocked')
     expect(status.cluster.id).toBeNull()
-    expect(status.waitingFor.join()).toContain('a person')
+    expect(status.waitingFor.join()).toContain('an operator')
   })
 
   it('with a damaged state blocks the node; the file is kept, and the datastore is not touched', {
@@ -349,7 +349,7 @@ it('a mesh range that the LAN uses is a problem that names both, and nothing is 
   expect(problem.message).toContain('10.77.0.0/16 overlaps the local route 10.77.0.0/16 through eth0')
   expect(problem.hint).toContain('vpn.cidr')
   const isHeld = ({ cluster: { id }, waitingFor }: StatusDocument) =>
-    id === null && waitingFor.some((text) => text.includes('a person to fix'))
+    id === null && waitingFor.some((text) => text.includes('an operator to fix'))
   await host.untilStatus('it waits for a person', isHeld, PATIENCE_MS)
   expect(logged(host, 'founding.candidate')).toEqual([])
 })

@@ -59,7 +59,7 @@ describe('a command under an act on three servers', () => {
     expect(held.get(b.index)?.act).toMatchObject({ kind: 'run', node: a.name })
     const refused = await act(b, ['/bin/true'], '--timeout', '3s')
     expect(refused.exitCode).toBe(125)
-    expect(refused.stderr).toContain(`${a.name} holds act`)
+    expect(refused.stderr).toContain(`${a.name} holds the disruption lock: act`)
     await cluster.lab.powerOn(a)
     await a.startDaemon()
     await untilFree()

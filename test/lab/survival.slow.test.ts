@@ -51,9 +51,9 @@ describe('a formed cluster', () => {
     const missing = alone.problems.find((problem) => problem.code === 'leader.none')
     // In the order of their identities.
     const orders = [`${second.name}, ${third.name}`, `${third.name}, ${second.name}`]
-    expect(orders.map((names) => `no leader: 2 of 3 servers are needed, but ${names} are silent`)).toContain(
-      missing?.message,
-    )
+    expect(
+      orders.map((names) => `no leader: 2 of 3 servers are needed, but ${names} are unreachable`),
+    ).toContain(missing?.message)
 
     await lab.powerOn(second)
     await second.startDaemon()

@@ -87,7 +87,7 @@ it('a 0.2.0 cluster is updated machine by machine and raised; then 0.2.0 harms n
   expect(fallen.exitCode).not.toBe(0)
   expect(fallen.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(left)
-  await untilTold(server, /is silent.*too old for format level 16: boot its newer system/)
+  await untilTold(server, /is unreachable.*too old for format level 16: boot its newer system/)
   await update(agent)
 
   await late.startDaemon()

@@ -42,20 +42,20 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
   const plan = planOf(state)
   const { errand } = state
   if (plan === null || act?.kind !== 'run' || act.attempt !== asked.attempt) {
-    answer(step, asked.request, no(`this node does not hold act ${asked.attempt}`, 'ask for another one'))
+    answer(step, asked.request, no(`this node does not hold lock ${asked.attempt}`, 'run the command again'))
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
   // The daemon crashed before it replied, and the process is still waiting (guarded-commands/gated-process.ts).
   if (decided?.began === true && decided.process === asked.process) {
-    answer(step, asked.request, yes(`act ${act.attempt} is held: go`))
+    answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
     return
   }
   if (decided !== null || errand.asking !== null) {
     answer(
       step,
       asked.request,
-      no(`act ${act.attempt} belongs to another command on this node`, 'ask for another one'),
+      no(`lock ${act.attempt} belongs to another command on this node`, 'run the command again'),
     )
     return
   }
@@ -71,7 +71,7 @@ export function cancelGuardedCommand(
 ): void {
   const { errand } = step.state
   if (errand.asking?.attempt === attempt)
-    answerPending(step, no('the command was cancelled', 'ask for another one'))
+    answerPending(step, no('the command was cancelled', 'run the command again'))
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
@@ -104,7 +104,7 @@ export function tickGuardedCommand(step: Step): void {
   if (errand.asking !== null && !holds)
     answerPending(
       step,
-      no('the act was taken from this node', 'see `muster history`, and ask for another one'),
+      no('the lock was taken from this node', 'see `muster history`, and run the command again'),
     )
   if (!holds) {
     errand.wanted = null
@@ -146,7 +146,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     persist(step, { errand: begun })
     log(step, 'info', 'errand.begun', { attempt })
     step.effects.push({ kind: 'errand', process })
-    answerPending(step, yes(`act ${attempt} is held: go`))
+    answerPending(step, yes(`lock ${attempt} is held: the command may start`))
     return begun
   }
   if (asking !== null && now < asking.until) return null

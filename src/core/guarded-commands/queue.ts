@@ -66,13 +66,14 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
   return lack === null
     ? null
     : waitError(
-        `without ${nameOf(plan, node)} there is no healthy majority; silent or not healthy: ${lack.unwell.join(', ')}`,
+        `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${lack.unwell.join(', ')}`,
       )
 }
 
+/** Names the lock holder. Released versions of `muster run` search this text for "act N ". */
 function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
-  const suffix = isAlive(state, act.node, now) ? '' : ', and is silent'
-  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})${suffix}`
+  const suffix = isAlive(state, act.node, now) ? '' : ', and is unreachable'
+  return `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})${suffix}`
 }
 
 function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {

@@ -73,5 +73,5 @@ export function etcdError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
   if (from === null || to === null || ownEtcd(from) !== 'old' || ownEtcd(to) !== 'newer') return null
   const { between } = OWN_ETCD[to.kind]
-  return `${wanted} has etcd 3.6, which may count servers again that left the datastore under ${before}: upgrade every server to ${between} first`
+  return `${wanted} has etcd 3.6, which may bring back datastore members that were removed under ${before}: upgrade every server to ${between} first`
 }

@@ -28,7 +28,7 @@ const JOIN_REASON = 'muster decides which server initialises the cluster, and wh
 const TOKENS = (program: string): string => `muster makes the tokens of ${program}, and keeps them secret`
 const CONFIG = (program: string): string => `muster writes the configuration of ${program}`
 const PLAN_REASON = 'muster sets it from the cluster’s plan'
-const RESTORE = 'only a person may reset a datastore'
+const RESTORE = 'only an operator may reset a datastore'
 const CONTROL_PLANE_REASON = 'with muster, every server runs the whole control plane'
 const PORTS = 'muster needs the default port'
 const BIND_REASON = 'muster connects to it over the loopback, and other servers over the mesh'

@@ -32,7 +32,7 @@ export const steerText = (plan: Plan, to: SteeringCommand, flags = ''): string =
 
 /** Returns a hint to end a lost machine's rollout step, which never times out and blocks all other operations. */
 export const lostText = (plan: Plan): string =>
-  isOsUnderWay(plan) ? `end the turn of the lost machine with ${osBreakText(plan)}, then ` : ''
+  isOsUnderWay(plan) ? `end the rollout step of the lost machine with ${osBreakText(plan)}, then ` : ''
 
 /** Returns a hint that names the pre-rollout snapshot, because the previous image may not read newer data. */
 export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
@@ -128,7 +128,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `an image is still on trial here, although its turn is over: ${isRejected ? 'it has been given up' : 'it is kept if it proves healthy'}`,
+      message: `an image is still on trial here, although its rollout step is over: ${isRejected ? 'it has been rejected' : 'it is kept if it proves healthy'}`,
       hint: 'if it is not kept, reboot this machine while the other servers are healthy: then it boots the previous image',
     },
   ]

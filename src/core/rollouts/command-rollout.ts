@@ -52,7 +52,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 }
 
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
-  if (!isAlive(view.state, id, view.now)) return 'is away, and follows once it is back'
+  if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
   // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
   const free = { ...plan, act: null }

@@ -43,7 +43,10 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: s
       hint: 'roll back without it, with --keep-datastore; `muster snapshot restore` restores only the datastore',
     }
   if (holder !== null && !isAlive(state, holder, now))
-    return { fault: `${nameOf(plan, holder)} has the snapshot, but is silent`, hint: 'bring it back first' }
+    return {
+      fault: `${nameOf(plan, holder)} has the snapshot, but is unreachable`,
+      hint: 'bring it back first',
+    }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
   const hint = 'make it an agent first, with `muster node demote`'
   for (const { id, name } of servers) {

@@ -54,7 +54,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     order: [...servers, ...agents.filter(works), ...agents.filter((id) => !works(id))],
     servers,
     lacks: (id) => {
-      if (!isAlive(state, id, now)) return 'is away, and follows once it is back'
+      if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'
       return isLeader(state) && reportOf(id)?.prepared !== number
         ? 'is downloading what the new settings need'
         : null

@@ -102,7 +102,7 @@ export interface ClusterEventUpdate {
   readonly mistaken: readonly string[]
 }
 
-/** Returns the events that are new since `told`. If `told` is null, past events are skipped. */
+/** Returns the events that are new since `reported`. If `reported` is null, past events are skipped. */
 export function clusterEventsOf(
   reported: DeliveredEvents | null,
   status: StatusDocument,
@@ -156,7 +156,7 @@ export function clusterEventsOf(
       ...done,
       ...mergeAgentEvents(
         begun.map((lasting) => ({ ...lasting, notice: { ...lasting.notice, at } })),
-        'are silent: they are off, asleep or cut off',
+        'are unreachable: they are off, asleep or disconnected',
       ),
       ...mergeAgentEvents(
         past
@@ -425,7 +425,7 @@ const agentWarning = (
   cluster: StatusDocument['cluster'],
 ): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
-  message: `${message}: it is off, asleep or cut off`,
+  message: `${message}: it is off, asleep or disconnected`,
   hint: `nothing needs to be done if somebody switched it off; otherwise check its power and network${olderMusterHint(cluster)}`,
 })
 

@@ -27,7 +27,7 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
 /** Returns the warning that cancelling a restore has cleared the manifests. k0s retries the restore instead. */
 function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
-  return '. The backup’s manifests may not fit the data that goes on, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'
+  return '. The backup’s manifests may not match the data that is kept, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'
 }
 
 export function doneText(
@@ -60,9 +60,9 @@ export function doneText(
     case 'demote':
       return `${id} becomes an agent${slowly}`
     case 'act-break':
-      return `act ${command.attempt} is over${cancelledRestoreText(plan, command.attempt)}`
+      return `lock ${command.attempt} is released${cancelledRestoreText(plan, command.attempt)}`
     case 'act-run':
-      return `${id} holds act ${plan.acts + 1}`
+      return `${id} holds lock ${plan.acts + 1}`
     case 'run-all':
       return `every machine runs it, one after another: ${shownCommand(command.words)}`
     case 'config': {

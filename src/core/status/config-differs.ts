@@ -31,7 +31,7 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
       // Differences are normal on all other machines after `muster config apply` has changed a setting.
       severity: 'info',
       message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
-      hint: 'the cluster’s settings count, and nothing needs to be done; to end this note, take these keys out of this machine’s file and restart muster',
+      hint: 'the cluster’s settings apply, and nothing needs to be done; to clear this note, remove these keys from this machine’s file and restart muster',
     },
   ]
 }

@@ -96,7 +96,7 @@ export const isBusy = ({ load }: MachineHealth): boolean => load >= LOAD_HIGH
 export const overloads = (machine: MachineHealth): string[] => [
   ...machine.disks.filter(isDiskNearlyFull).map(({ path, used }) => `disk ${path} is ${percent(used)} full`),
   ...(isMemoryNearlyFull(machine) ? [`memory is ${percent(machine.memory)} full`] : []),
-  ...(isBusy(machine) ? ['processor is overloaded'] : []),
+  ...(isBusy(machine) ? ['CPU is overloaded'] : []),
 ]
 
 export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app)
@@ -130,10 +130,10 @@ export function verdictOf(
   const { cluster, nodes } = status
   if (cluster.state === 'discovering' || cluster.state === 'founding') {
     const what = cluster.id === null ? 'There is no cluster yet' : 'This machine is not in its cluster yet'
-    return { tone: 'warn', text: `${what}: ${nodes.length} of ${cluster.expect} machines are in sight.` }
+    return { tone: 'warn', text: `${what}: ${nodes.length} of ${cluster.expect} machines were found.` }
   }
   if (cluster.state === 'conflict')
-    return { tone: 'bad', text: 'Two clusters are in conflict: a person has to decide.' }
+    return { tone: 'bad', text: 'Two clusters are in conflict: an operator has to decide.' }
   if (status.restore !== undefined) {
     const text = `A restore is under way: waiting for ${joinNames(status.restore.waitsFor)}.`
     return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }

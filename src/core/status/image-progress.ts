@@ -15,7 +15,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   if (seen.problem !== null) return seen.problem
   const deadline = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
   if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen))
-    return 'gives up the image that an earlier turn left on trial, then reboots'
+    return 'discards the image that an earlier rollout step left on trial, then reboots'
   if (seen.trial !== null)
     return `${osTargetText(os)} is on trial, ${stageWord(stage)}: it has to stay healthy, or falls back ${deadline}`
   if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage)}`
@@ -23,7 +23,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   if (os.state === 'halted' && os.reason?.startsWith(prefix)) return os.reason.slice(prefix.length)
   const { window } = os.policy
   if (!seen.open && window !== null)
-    return `missed its maintenance window, ${window}, and gives its turn back`
+    return `missed its maintenance window, ${window}, and postpones its rollout step`
   return 'is being drained, then reboots'
 }
 
@@ -33,7 +33,7 @@ export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: N
   if (seen == null) return 'has not reported which image it runs; if that lasts, its log says why'
   if (seen.problem !== null) return seen.problem
   if (seen.trial !== null)
-    return 'still has an image on trial, although its turn was ended: it is kept if it stays healthy, or given up in the next turn'
+    return 'still has an image on trial, although its rollout step was cancelled: the image is kept if it stays healthy, or rolled back in the next step'
   if (os.isBack && bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, and has to stay healthy`
   if (seen.staged === os.number) return null
   if (seen.fetched === null) return 'is preparing the image'

@@ -46,7 +46,7 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },
   'run-failed': { state: 'failed', detail: null },
-  'act-broken': { state: 'failed', detail: 'a person ended its turn' },
+  'act-broken': { state: 'failed', detail: 'an operator broke its lock' },
   returned: NOT_RUN,
 }
 

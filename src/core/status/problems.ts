@@ -185,7 +185,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.datastore-found',
       severity: 'error',
-      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'the founding waits until the machines of that cluster have had time to boot' : 'the others form a cluster without that'}`,
+      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the others form a cluster without that data'}`,
       hint: `${asideText(state, 'there')}; if its cluster still runs, restore its state directory instead`,
     })
   }
@@ -243,21 +243,21 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.held',
         severity: 'warning',
         message: `this node has long been waiting for ${text}`,
-        hint: 'do what `muster status` says on that machine; then the founding continues by itself',
+        hint: 'do what `muster status` says on that machine; then the cluster forms by itself',
       }
     case 'machines':
       return {
         code: 'founding.machines-missing',
         severity: 'warning',
         message: `this node has long been waiting for ${text}`,
-        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If multicast does not pass between the machines, list one of them under `muster.discovery.peers`; if all are behind routers that let nobody in, list a `muster rendezvous` under `muster.discovery.rendezvous`',
+        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If multicast does not pass between the machines, list one of them under `muster.discovery.peers`; if all are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {
         code: 'genesis.not-given',
         severity: 'warning',
         message: 'there is a cluster with this token, but its machines do not let this node in',
-        hint: 'check that TCP passes in both directions between this machine and those of the cluster, and that the cluster was founded with this token’s `expect`',
+        hint: 'check that TCP passes in both directions between this machine and those of the cluster, and that the cluster was formed with this token’s `expect`',
       }
     case 'pin':
       return {
@@ -293,17 +293,17 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
     // If a majority of servers is reachable, an election should finish within seconds.
     const isElecting = isIn && plan.voters.length - silent.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
-    const reconnectHint = `; power on or reconnect the silent servers${isAlone ? ISOLATED_HINT : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
+    const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
       message:
         silent.length === 0 || isShort
           ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} silent`,
+          : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
         ? `everything keeps running${silent.length === 0 ? '' : reconnectHint}`
-        : `power on or reconnect the silent servers: only they can admit this node${olderMusterHint(plan)}`,
+        : `power on or reconnect the unreachable servers: only they can admit this node${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= SILENT_MS) {
     const silent = plan.members.filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
@@ -311,7 +311,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
       problems.push({
         code: `node.silent.${member.name}`,
         severity: 'warning',
-        message: `${member.name} (${member.role}, ${member.address}) is silent`,
+        message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
         hint: `check its power and network: it comes back by itself. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
       })
     }
@@ -342,12 +342,12 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
 export function waitingFor(state: NodeState, now: Millis): { readonly key: string; readonly text: string }[] {
   const plan = planOf(state)
   if (state.admission.returns) return [{ key: 'admission', text: 'a server to take this node back' }]
-  if (state.blocked !== null) return [{ key: 'person', text: 'a person (see problems)' }]
+  if (state.blocked !== null) return [{ key: 'person', text: 'an operator (see problems)' }]
   if (state.genesisId === null) return [bootstrapWait(state, now)]
   if (plan === null || memberOf(plan, state.id) === undefined) {
     const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
     const text = pending
-      ? `a person to approve this node: \`muster node approve ${state.claim.name}\` on a server`
+      ? `an operator to approve this node: \`muster node approve ${state.claim.name}\` on a server`
       : 'a server to admit this node'
     return [{ key: 'admission', text }]
   }
@@ -392,7 +392,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
   if (held.length > 0 && here < bootstrapQuorum(expect) && here + held.length >= bootstrapQuorum(expect)) {
     return {
       key: 'held',
-      text: `a person to fix what keeps ${held.join(', ')} from forming a cluster: ${here} of ${expect} machines are ready`,
+      text: `an operator to fix what keeps ${held.join(', ')} from forming a cluster: ${here} of ${expect} machines are ready`,
     }
   }
   if (missing > 0 && here < bootstrapQuorum(expect)) {
@@ -406,7 +406,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
       key: 'settle',
       text: `late machines: ${here} of ${expect} are here, enough to form a cluster soon`,
     }
-  return { key: 'founding', text: 'the founding to complete' }
+  return { key: 'founding', text: 'the cluster to form' }
 }
 
 /** Returns the names of machines that cannot take part in bootstrap until an operator fixes a problem on them. */

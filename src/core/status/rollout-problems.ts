@@ -50,7 +50,7 @@ const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem =>
   code: 'rollout.apps',
   severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} takes no further machine, because it waits for ${apps}`,
-  hint: `mend what \`muster status\` says of them; to go on without them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
+  hint: `fix the problems that \`muster status\` shows for these apps; to continue without them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 
 const resumeHint = (plan: Plan, kind: RolloutKind): string =>

@@ -72,7 +72,7 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   if (waiting !== undefined && isReady(view, plan, id)) return waiting
   if (kind === 'image' && plan.os !== null) return imageStepText(view, plan, plan.os, id)
   if (!isAlive(view.state, id, view.now))
-    return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is silent'
+    return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is unreachable'
   if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now))
     return 'has ended the command, and has to reboot'
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
@@ -83,9 +83,9 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
 
 function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string {
   const { state, kind } = strategy.rollout
-  if (!isAlive(view.state, id, view.now)) return 'is away, and follows once it is back'
+  if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (state === 'aborted') return 'stays as it is'
-  if (state === 'halted') return 'stays as it is until a person decides'
+  if (state === 'halted') return 'stays as it is until an operator decides'
   const image = kind === 'image' ? plan.os : null
   const preparation = image === null ? null : imagePreparation(view, plan, image, id)
   if (preparation !== null) return preparation

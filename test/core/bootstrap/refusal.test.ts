@@ -24,7 +24,7 @@ describe('a founding', () => {
       for (const actor of stage.actors) {
         const { waitingFor, problems } = statusIn(stage, actor)
         const isHere = actor === stage.actor(1)
-        expect(waitingFor[0]).toContain(`a person to fix what keeps ${isHere ? 'this machine' : 'host-1'}`)
+        expect(waitingFor[0]).toContain(`an operator to fix what keeps ${isHere ? 'this machine' : 'host-1'}`)
         // On the machine itself the problem says it.
         const hint = problems.find((problem) => problem.code === 'founding.held')?.hint
         expect(hint?.includes('muster status')).toBe(isHere ? undefined : true)

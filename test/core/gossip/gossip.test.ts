@@ -223,7 +223,7 @@ describe('a clone', () => {
     expect(a.state.blocked?.code).toBe('node.cloned')
     expect(statusIn(stage, a).self.stage).toBe('blocked')
     expect(statusIn(stage, a).problems.map(({ code }) => code)).toContain('node.cloned')
-    expect(statusIn(stage, a).waitingFor[0]).toContain('a person')
+    expect(statusIn(stage, a).waitingFor[0]).toContain('an operator')
   })
 
   test('is not an earlier run of one’s own, nor two of them', async () => {

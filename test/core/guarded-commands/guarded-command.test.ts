@@ -192,7 +192,7 @@ describe('a command under an act', () => {
     stage.until(() => planIn(a).plan.act !== null)
     const attempt = planIn(a).plan.act?.attempt ?? 0
     stage.drop = (_from, _to, { kind }) => kind === 'permit'
-    expect(begin(stage, a, { attempt: attempt + 1 }).message).toContain('does not hold act')
+    expect(begin(stage, a, { attempt: attempt + 1 }).message).toContain('does not hold lock')
     const count = a.effects.length
     const answers = (): string[] =>
       a.effects.slice(count).flatMap((effect) => (effect.kind === 'answer' ? [effect.message] : []))
@@ -207,7 +207,7 @@ describe('a command under an act', () => {
     stage.until(() => planIn(a).plan.act !== null)
     stage.tell(a, beginning(a))
     expect(give(stage, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
-    stage.until(() => answers().at(-1) === 'the act was taken from this node')
+    stage.until(() => answers().at(-1) === 'the lock was taken from this node')
   })
 
   test('that was given back never begins, also after a restart of the daemon', async () => {
@@ -230,7 +230,7 @@ describe('a command under an act', () => {
     const { stage, a, b, leader } = await running()
     const held = askFor(stage, b)
     expect(held).toMatchObject({ ok: false, later: true })
-    expect(held.message).toContain(`${a.claim.name} holds act`)
+    expect(held.message).toContain(`${a.claim.name} holds the disruption lock: act`)
     stage.pass(1_000)
     askFor(stage, leader)
     over(stage, a)

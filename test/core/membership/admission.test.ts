@@ -80,7 +80,7 @@ describe('a newcomer', () => {
     stage.switchOn(newcomer)
     stage.pass(10_000)
     expect(memberOf(stage.actor(0), newcomer)).toBeUndefined()
-    expect(statusIn(stage, newcomer).waitingFor[0]).toContain('a person to approve this node')
+    expect(statusIn(stage, newcomer).waitingFor[0]).toContain('an operator to approve this node')
   })
 
   test('is not admitted where the plan is full', async () => {

@@ -88,7 +88,7 @@ describe('a command', () => {
       by: { who: 'root', where, why: 'moving house' },
     })
     expect(agent.state.blocked?.code).toBe('node.removed')
-    expect(historyOf(follower.state)[0]?.text).toBe(`founded as ${follower.state.genesisId?.slice(0, 12)}`)
+    expect(historyOf(follower.state)[0]?.text).toBe(`formed as ${follower.state.genesisId?.slice(0, 12)}`)
     // The next run reads it from the disk.
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })
@@ -293,6 +293,8 @@ describe('settings', () => {
   test('that cannot change are refused by name', async () => {
     const stage = await four()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
-    expect(give(stage, leaderOf(stage), command).message).toBe('vpnCidr cannot change after founding')
+    expect(give(stage, leaderOf(stage), command).message).toBe(
+      'vpnCidr cannot change after the cluster has formed',
+    )
   })
 })

@@ -145,7 +145,7 @@ describe('who is in', () => {
       ...act,
       why: 'revoked',
     })
-    expect(obey(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('act 5 is under way')
+    expect(obey(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
   })
 
   test('goes, and serves no more, where it did', () => {
@@ -153,7 +153,7 @@ describe('who is in', () => {
     const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
     const demote = (on: Plan, node: NodeId) => obey(on, asked({ verb: 'demote', node }, [node]))
     expect(demote(plan, agent)).toBe('the node is not a server')
-    expect(demote(busy, server)).toContain('act 5 is under way')
+    expect(demote(busy, server)).toContain('lock 5 is held')
     expect(demote(plan, server)).toMatchObject({ act: { kind: 'remove', node: server, why: 'demoted' } })
     // An agent does not take another machine's act along.
     expect(
@@ -177,7 +177,7 @@ describe('who is in', () => {
       })
     const busy = holding(plan, { kind: 'join', node: spare, attempt: 5 })
     expect(obey(busy, asked({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
-      'act 5',
+      'lock 5',
     )
   })
 
@@ -201,7 +201,7 @@ describe('an act that a person ends', () => {
 
   test('is that of this number, and leaves what it was about as it should be', () => {
     const { plan, datastore, settings, server: node, other } = here
-    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe('act 4 is not under way')
+    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe('lock 4 is not held')
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
       datastore: { aborted: [node] },
     })
@@ -285,7 +285,7 @@ describe('what a person sets', () => {
     expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe('the servers have changed meanwhile')
     expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe('a rollout is under way')
     const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
-    expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('act 5 is under way')
+    expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
     expect(obey(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
       act: { kind: 'reset' },
     })

@@ -95,11 +95,11 @@ describe('an upgrade of five machines', () => {
       'has the image, and waits for X',
       'has the image, and waits for X (reboot)',
       'has the image, and waits for the servers',
-      'is away, and follows once it is back',
       'is back, but has not reported which image it runs',
       'is being drained, then reboots',
       'is down: it is rebooting, or does not come up',
       'is preparing the image',
+      'is unreachable, and follows once it is back',
       'runs good-1, ready',
     ])
     expect(statusIn(stage, agent).rollout?.nodes.map(({ detail }) => detail)).toEqual(Array(5).fill(null))

@@ -186,7 +186,7 @@ describe('a datastore that goes back with the machines', () => {
     stage.switchOff(holder)
     go(stage, () => others.some(({ state }) => state.replication.leadership !== null), told(stage))
     stage.pass(10_000)
-    expect(back(stage)).toMatch(/has the snapshot, but is silent/)
+    expect(back(stage)).toMatch(/has the snapshot, but is unreachable/)
     stage.switchOn(holder)
     go(stage, () => isOver(stage) && holder.state.distribution.ready, told(stage))
     const { os } = planIn(leaderOf(stage)).plan

@@ -58,8 +58,8 @@ const problem = (changes: Partial<StatusProblem>): StatusProblem => ({
   code: 'leader.none',
   severity: 'error',
   since: since(START),
-  message: 'no leader: 2 of 3 servers are needed, but rack-2, rack-3 are silent',
-  hint: 'power on the silent servers',
+  message: 'no leader: 2 of 3 servers are needed, but rack-2, rack-3 are unreachable',
+  hint: 'power on the unreachable servers',
   ...changes,
 })
 const rollout = (changes: Partial<StatusRollout>): StatusRollout => ({
@@ -112,7 +112,7 @@ describe('a person is told', () => {
     expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
     const [notice] = watcher.look(1)
     expect(notice).toMatchObject({ event: 'quorum.lost', severity: 'error' })
-    expect(notice?.message).toContain('rack-2, rack-3 are silent')
+    expect(notice?.message).toContain('rack-2, rack-3 are unreachable')
     // The daemon starts anew: it names no problem yet, and knows no leader.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
@@ -176,10 +176,14 @@ describe('a person is told', () => {
     const watcher = new Watcher()
     watcher.look()
     const nodes = [node(0), node(1, { alive: false }), node(2)]
-    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    const silent = problem({
+      code: 'node.silent.rack-2',
+      severity: 'warning',
+      message: 'rack-2 is unreachable',
+    })
     watcher.change({ nodes, problems: [silent] })
     expect(watcher.events(SILENCE_PATIENCE_MS - 1)).toEqual([])
-    expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is silent' }])
+    expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
     // The problem goes with the quorum's return, but the server is still lost.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
@@ -191,12 +195,16 @@ describe('a person is told', () => {
     const watcher = new Watcher()
     watcher.look()
     const agent = { role: 'agent', alive: false } as const
-    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    const silent = problem({
+      code: 'node.silent.rack-2',
+      severity: 'warning',
+      message: 'rack-2 is unreachable',
+    })
     watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [silent] })
     const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
     expect(others).toEqual([])
     expect(notice).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
-    expect(notice?.message).toBe('rack-2 is silent: it is off, asleep or cut off')
+    expect(notice?.message).toBe('rack-2 is unreachable: it is off, asleep or disconnected')
     watcher.change({ nodes: [node(0), node(1, { ...agent, alive: true }), node(2)], problems: [] })
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
   })
@@ -209,7 +217,7 @@ describe('a person is told', () => {
     watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
     const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
     expect(others).toEqual([])
-    expect(notice?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are silent/)
+    expect(notice?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are unreachable/)
     watcher.change({ problems: [...problems, problem({ since: since(START) })] })
     expect(watcher.events()).toContain('quorum.lost')
     watcher.change({
@@ -222,7 +230,11 @@ describe('a person is told', () => {
   it('of a machine that reboots in its turn only where it stays away', () => {
     const watcher = new Watcher()
     watcher.look()
-    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    const silent = problem({
+      code: 'node.silent.rack-2',
+      severity: 'warning',
+      message: 'rack-2 is unreachable',
+    })
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
     for (const turn of [{ act }, { act: null, turns: [act] }]) {
       watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent], ...turn })

@@ -52,10 +52,10 @@ describe('the sentence for who wants to know whether the shop can open', () => {
       'warn: Everything works, but on rack-1 the disk /var is 97 % full.',
     )
     const busy = { ...WELL, machines: [{ id: node(1).id, load: 3.14, memory: 0.1, disks: [] }] }
-    expect(said(readyStatus(), busy)).toContain('on rack-2 the processor is overloaded')
+    expect(said(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')
   })
 
   it('counts machines before there is a cluster', () => {
-    expect(said(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines are in sight.')
+    expect(said(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines were found.')
   })
 })

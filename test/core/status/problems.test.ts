@@ -57,7 +57,7 @@ describe('what a node waits for', () => {
 
   test('is a person where a person is asked', async () => {
     const stage = await cast({ count: 1, ephemeral: () => 'it is a tmpfs' })
-    expect(waits(stage, stage.actor(0))).toContain('a person (see problems)')
+    expect(waits(stage, stage.actor(0))).toContain('an operator (see problems)')
     expect(problem(stage, stage.actor(0), 'state.ephemeral').message).toContain('it is a tmpfs')
   })
 })
@@ -100,7 +100,7 @@ describe('a problem', () => {
     stage.switchOff(c)
     stage.pass(LEADERLESS_MS + 10_000)
     const { message, hint } = problem(stage, a, 'leader.none')
-    expect(message).toMatch(/^no leader: 2 of 3 servers are needed, but host-\d, host-\d are silent$/)
+    expect(message).toMatch(/^no leader: 2 of 3 servers are needed, but host-\d, host-\d are unreachable$/)
     expect(hint).toContain('everything keeps running')
     expect(statusIn(stage, a).cluster.state).toBe('degraded')
   })

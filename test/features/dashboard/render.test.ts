@@ -43,7 +43,7 @@ describe('the page', () => {
     expect(words(await page(busyStatus()), 'head')).toContain(
       'degraded rack-2 does not answer. 3 of 4 machines alive No leader in sight.',
     )
-    expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines are in sight')
+    expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines were found')
   })
 
   it('shows every problem with what to do, and for how long it has been there', async () => {

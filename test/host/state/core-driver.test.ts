@@ -388,7 +388,7 @@ describe('a node that lost its state', () => {
     expect(status.problems).toContainEqual(
       expect.objectContaining({ code: 'state.damaged', severity: 'error', ...damaged }),
     )
-    expect(status.waitingFor[0]).toMatch(/a person/)
+    expect(status.waitingFor[0]).toMatch(/an operator/)
     await node.stop()
   })
 })

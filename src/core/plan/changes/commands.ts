@@ -223,7 +223,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const { act } = plan
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
-    `act ${act?.attempt} is under way: ${holder} has to ${lockWord(act?.kind ?? '')}`,
+    `lock ${act?.attempt} is held: ${holder} has to ${lockWord(act?.kind ?? '')}`,
     `wait until it ends; if it never will, run \`muster lock break ${act?.attempt}\``,
     true,
   )
@@ -385,7 +385,7 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (rolloutStep !== null)
     return { changes: rolloutStep.changes, node: rolloutStep.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
-    return refusal(`act ${attempt} is not under way`, 'see `muster lock list`')
+    return refusal(`lock ${attempt} is not held`, 'see `muster lock list`')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
   // A snapshot restore is retried, because only this server has the snapshot. A backup restore falls back to another
   // server's data, except with k0s, where it is retried so that older releases compute the same plan.
@@ -393,6 +393,7 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
   const from = isKept ? datastore : withoutBackup(datastore)
+  // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   const halted = haltedWithoutLock(plan, `a person ended the act of ${nameOf(plan, act.node)}`)
   const settings = isKept ? plan.settings : settingsAfterGivingUp(plan)
   const changes = { ...halted, settings, act: null, datastore: { ...from, aborted, remains } }
@@ -425,7 +426,7 @@ function configure(
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
   if (fixed.length > 0)
     return refusal(
-      `${fixed.join(' and ')} cannot change after founding`,
+      `${fixed.join(' and ')} cannot change after the cluster has formed`,
       'create a new cluster with the other setting, and move to it',
     )
   const written = changedSettings(plan.settings, changed)

@@ -45,7 +45,9 @@ export function guardedCommandError(
   if (isServer(plan, node) && tooFew !== null && !acceptDowntime)
     return permanentError(tooFew, 'accept that with --accept-downtime, or add servers first')
   if (act !== null)
-    return waitError(`${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})`)
+    return waitError(
+      `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})`,
+    )
   // This would deadlock: no node is healthy without a datastore, and creating the datastore needs the lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
     return waitError('there is no datastore yet')

@@ -155,6 +155,7 @@ export function removeMember(
 }
 
 const withoutHolder = (os: Plan['os'], { id, name }: Pick<Member, 'id' | 'name'>): Plan['os'] =>
+  // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   os?.restore?.node === id ? withoutRestore(os, `${name} has the snapshot, and serves no more`) : os
 
 /** Returns the names that a new node cannot get, including former names that peers may still use. */

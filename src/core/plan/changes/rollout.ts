@@ -73,6 +73,7 @@ function afterCanaries(plan: Plan, rollout: Rollout): Rollout {
   // If every machine was a canary, there is no reason to pause.
   if (left.length === 0) return { ...rollout, isCanaryPassed: true }
   const names = moved.map((id) => nameOf(plan, id)).join(', ')
+  // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   return { ...rollout, state: 'paused', reason: `${names} run it and are healthy: look at them, then resume` }
 }
 
@@ -131,6 +132,7 @@ export function breakRolloutStep(
   const rolloutStep = rollout?.under.find((one) => one.attempt === attempt)
   if (rollout === null || rolloutStep === undefined) return null
   const { node } = rolloutStep
+  // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   const why = `a person ended the turn of ${nameOf(plan, node)}`
   return { node, changes: storeRollout(plan, halted(withoutRolloutStep(rollout, node), node, why)) }
 }

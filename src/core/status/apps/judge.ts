@@ -100,10 +100,10 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
 
 /** Describes what is wrong with a machine, as text that follows "which". Returns null for a working machine. */
 function machineError(name: string, { silent, nodes }: WorkloadIndex): string | null {
-  if (silent.has(name)) return 'is silent'
+  if (silent.has(name)) return 'is unreachable'
   const node = nodes.get(name)
   if (node === undefined) return 'is not in the cluster'
-  return node.isReady ? null : 'Kubernetes calls not ready'
+  return node.isReady ? null : 'is not ready in Kubernetes'
 }
 
 /** Describes what happens next to a pod on a failed machine, based on the Node's taint and the pod's tolerations. */

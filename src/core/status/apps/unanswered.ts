@@ -84,7 +84,7 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))
-    return 'without kube-proxy it may be closed there, because Cilium serves only one address of a network card'
+    return 'without kube-proxy it may be closed there, because Cilium serves only one address of a network interface'
   const ofProxy = (wanted: string): string | undefined =>
     flags
       .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))

@@ -103,7 +103,7 @@ describe('a pod on a silent machine', () => {
   it('is not up while Kubernetes still says so', async () => {
     expect(await till({ pods, leases: lease(31) }, 'rack-1')).toMatchObject({
       ready: 0,
-      why: 'on rack-1, which is silent',
+      why: 'on rack-1, which is unreachable',
     })
   })
 
@@ -114,11 +114,11 @@ describe('a pod on a silent machine', () => {
   it('is promised elsewhere only by the taint and its toleration', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
-    expect(await why()).toBe('on rack-1, which is silent; Kubernetes starts it elsewhere in 4 min')
+    expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
     expect(await why({ spec: { tolerations: [{ operator: 'Exists' }] } })).toContain(
       'its toleration keeps it there',
     )
-    expect(await why({ spec: { tolerations: [] } })).toBe('on rack-1, which is silent')
+    expect(await why({ spec: { tolerations: [] } })).toBe('on rack-1, which is unreachable')
     const [db] = await appsOf(
       {
         nodes: tainted,
@@ -146,9 +146,9 @@ describe('an app with a local volume', () => {
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
     expect(await why(pod('till', 'rack-2', { spec }), 'rack-2')).toBe(
-      'its volume is on rack-2, which is silent',
+      'its volume is on rack-2, which is unreachable',
     )
-    expect(await why(evicted, 'rack-2')).toBe('its volume is on rack-2, which is silent')
+    expect(await why(evicted, 'rack-2')).toBe('its volume is on rack-2, which is unreachable')
     expect(await why(evicted, 'rack-9')).toBe('its volume is on rack-9, which is not in the cluster')
   })
 
