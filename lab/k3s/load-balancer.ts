@@ -2,7 +2,7 @@
  * The agent's load balancer: a local port that forwards each connection to the first server that accepts it.
  * It follows the cluster's list of servers, also over restarts.
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -66,10 +66,14 @@ export class LoadBalancer {
     incoming.destroy()
   }
 
+  /** Like k3s, this ignores a file that is missing, or that a power cut has left empty. */
   #remembered(): readonly string[] {
-    if (!existsSync(this.#file)) return [this.#first]
-    const known = Remembered.safeParse(JSON.parse(readFileSync(this.#file, 'utf8')))
-    return known.success && known.data.ServerURL === this.#url ? known.data.ServerAddresses : [this.#first]
+    try {
+      const known = Remembered.parse(JSON.parse(readFileSync(this.#file, 'utf8')))
+      return known.ServerURL === this.#url ? known.ServerAddresses : [this.#first]
+    } catch {
+      return [this.#first]
+    }
   }
 
   #remember(): void {

@@ -1,31 +1,39 @@
 /** The serving checks on the fake k3s, which has no pod network. bad-images.test.ts runs all of them on the real k3s. */
-import { expect } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { itNeeds } from './tested-program.ts'
+import type { K3sMachine } from './machines.ts'
+import { describeNeeds, itNeeds } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'
 
-itNeeds(
-  ['double'],
-  'an agent falls back from an image that cannot start containers, until the owner accepts it',
-  async ({ onTestFinished }) => {
+describeNeeds(['double'], 'an agent with an image that cannot start containers', () => {
+  let site: UpgradeSite
+  let api: K3sMachine
+  let agent: LabHost
+
+  beforeAll(async () => {
     const cluster = await createK3sCluster({
       name: 'k3s-serving',
       hosts: 2,
       more: { os: SLOTS_SETTINGS },
       settings: { agent: { args: ['--pause-image=lab/pause'] } },
     })
-    const site = new UpgradeSite(cluster)
-    onTestFinished(() => site.stop())
+    site = new UpgradeSite(cluster)
     await site.start(cluster.lab.hosts)
-    const [api = expect.unreachable()] = await serversOf(cluster, site.hosts)
-    const agent = site.hosts.find((host) => host !== api.host) ?? expect.unreachable()
+    api = (await serversOf(cluster, site.hosts))[0] ?? expect.unreachable()
+    agent = site.hosts.find((host) => host !== api.host) ?? expect.unreachable()
+  })
+  afterAll(() => site?.stop())
 
+  it('falls back, and the status names the failed check', async () => {
     await site.upgrade('no-containers', '--accept-downtime', '--canary', '1')
     await site.expectFallback('no-containers', /the pod check fails: .*\/bin\/false/, 0)
     expect([...site.rebooted]).toEqual([agent.name])
     expect(await site.muster('rollout', 'status')).toContain('muster.dev/skip-checks=pod')
+  })
 
+  itNeeds(['night'], 'keeps the image once the owner accepts it', async () => {
     const metadata = { annotations: { 'muster.dev/skip-checks': 'pod' } }
     expect((await api.call('PATCH', `/api/v1/nodes/${agent.name}`, { metadata })).status).toBe(200)
     await site.muster('rollout', 'limit', '--health-deadline', '10m', '--yes')
@@ -34,5 +42,5 @@ itNeeds(
     expect(site.machines.running(agent)).toBe('no-containers')
     expect(await site.muster('rollout', 'status')).toContain(`checks skipped on ${agent.name}: pod`)
     expect((await api.call('GET', '/api/v1/pods')).text).not.toContain('muster-check')
-  },
-)
+  })
+})
