@@ -39,6 +39,8 @@ const POLL_MS = 250
 const OWN_LOCK_VISIBLE_MS = 15_000
 /** 128 + SIGINT, as in shells. */
 const INTERRUPTED = 130
+/** The command succeeded, but a serving check fails after it. */
+const CHECK_FAILED = 123
 
 const HELP = `
 The command waits until no other server is down or about to go down, and a majority of the servers confirms that they are
@@ -56,9 +58,10 @@ waits until the apps have their replicas again. If the command fails, or a machi
 rollout halts: \`muster rollout resume\` runs the command there again, and \`muster rollout abort\` ends the rollout. The
 command runs as root, without input. All machines store it, and so does the history: put no secrets into it.
 
-Exit codes: that of the command; 125 if it never started (refused, or timed out), 130 if you interrupted it before it
-started, 2 wrong usage, 3 no daemon answers. With --json {"act", "exitCode", "returned"}, and the command's output on
-stderr. With --all: 0 accepted, 1 refused; {"ok": true, "message"}.
+Exit codes: that of the command; 123 if it succeeded, but a serving check still fails 5 minutes later; 125 if it never
+started (refused, or timed out), 130 if you interrupted it before it started, 2 wrong usage, 3 no daemon answers. With
+--json {"act", "exitCode", "returned"}, with "failedCheck" if a check fails, and the command's output on stderr. With
+--all: 0 accepted, 1 refused; {"ok": true, "message"}.
 
 Examples:
   muster run -- systemctl reboot          for kured: --reboot-command="muster run -- systemctl reboot"
@@ -144,9 +147,13 @@ async function run(words: readonly string[], options: Options, context: Context)
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
     if (isGone) context.remark(`this machine holds act ${attempt} until it has booted and is healthy`)
-    const returned = !isGone && (await waitUntilReleased(asking, attempt, settleMs, context))
-    if (options.json) context.printJson({ act: attempt, exitCode, returned })
-    context.end(exitCode)
+    const end: LockEnd = isGone
+      ? { returned: false }
+      : await waitUntilReleased(asking, attempt, settleMs, context)
+    const { failedCheck } = end
+    if (failedCheck !== undefined) context.remark(`muster: after the command, ${failedCheck}`)
+    if (options.json) context.printJson({ act: attempt, exitCode, ...end })
+    context.end(exitCode === 0 && failedCheck !== undefined ? CHECK_FAILED : exitCode)
   } catch (error) {
     if (!(error instanceof Interrupted)) throw error
     if (options.json)
@@ -284,21 +291,31 @@ async function explainWait(asking: LockRequest, answer: CommandAnswer | null): P
   asking.context.remark(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
 }
 
+interface LockEnd {
+  /** Whether the machine has released the disruption lock. */
+  readonly returned: boolean
+  readonly failedCheck?: string | undefined
+}
+
 async function waitUntilReleased(
   { client, self, stop }: LockRequest,
   attempt: number,
   settleMs: number,
   context: Context,
-): Promise<boolean> {
+): Promise<LockEnd> {
+  let failedCheck: string | undefined
   const over = context.io.timeout(settleMs)
   context.remark(`waiting until ${self.name} is healthy again; until then it holds act ${attempt}`)
   while (!over.aborted && !stop.aborted) {
     const status = await ifDaemonAnswers(() => client.status())
-    if (status !== null && status.act?.attempt !== attempt) return true
+    if (status !== null) {
+      failedCheck = status.nodes.find(({ id }) => id === self.id)?.serving?.failed
+      if (status.act?.attempt !== attempt) return { returned: true, failedCheck }
+    }
     await pause(POLL_MS, over, stop)
   }
   context.remark(`${self.name} still holds act ${attempt}, and releases it once it is healthy`)
-  return false
+  return { returned: false, failedCheck }
 }
 
 const pause = (ms: number, ...ends: readonly AbortSignal[]): Promise<void> =>

@@ -217,6 +217,22 @@ describe('muster run', () => {
     expect(documentOf(ran)).toEqual({ act: 7, exitCode: 3, returned: true })
   })
 
+  it.each([
+    [0, 123],
+    [7, 7],
+  ])('turns exit code %i into %i if a serving check fails after the command', async (exitCode, expected) => {
+    await giving()
+    const { daemon } = lab()
+    const failed = 'the dns check fails: timeout'
+    const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
+    daemon.onErrand = (said) => {
+      if ('code' in said) daemon.current = { ...readyStatus(), nodes }
+    }
+    const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
+    expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
+    expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
+  })
+
   it('does not stay for ever where the node is not healthy after it', async () => {
     await giving()
     const { daemon } = lab()

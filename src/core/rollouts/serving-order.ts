@@ -10,7 +10,7 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /** `baselineMs` is below DECLINE_MS, after which a command that is still waiting releases the disruption lock. */
-const DEFAULTS = { revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
+const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
 
 export function tickServingOrder({ state, effects }: Step): void {
@@ -36,7 +36,7 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
     change: `${plan.era} image ${attempt}`,
     phase: facts.trial === null ? 'before' : 'after',
     deadlineMs: os.policy.healthDeadlineMs,
-    ...(!os.isBack && { baselineMs: IMAGE_BASELINE_MS }),
+    ...(!os.isBack && { isTrial: true, baselineMs: IMAGE_BASELINE_MS }),
   }
 }
 

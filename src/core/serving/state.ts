@@ -10,6 +10,8 @@ export interface ServingOrder {
   /** Identifies the change. The host stores the baseline under this key. */
   readonly change: string
   readonly phase: 'before' | 'after'
+  /** True for a new image. Any other change may be a repair, which an unknown or unsaved baseline must not block. */
+  readonly isTrial: boolean
   /** The revision of the settings. A result for another revision does not count. */
   readonly revision: number
   /** The host records a baseline after this time at the latest, so a broken machine can still be repaired. */
@@ -22,7 +24,7 @@ export interface ServingResult {
   /** The first failed check with its cause, or null if the machine has passed. */
   readonly failure: string | null
   readonly isOverdue: boolean
-  /** The skipped checks with their reasons, or null if none was skipped. */
+  /** The skipped and unknown checks with their reasons, or null if there are none. */
   readonly skipped: string | null
 }
 
@@ -80,6 +82,8 @@ export const overdueServingFailure = (state: NodeState): string | null =>
 export const servingReportSchema = z.object({
   /** What the machine's rollout step is waiting for. */
   waiting: z.string().max(TEXT_MAX).optional(),
+  /** The check that still failed at the deadline of the machine's last change, with its cause. */
+  failed: z.string().max(TEXT_MAX).optional(),
   skipped: z.string().max(TEXT_MAX).optional(),
   isEntryPointDown: z.literal(true).optional(),
 })
@@ -89,11 +93,13 @@ export const TAKING_BASELINE = 'the serving checks are recording what works befo
 
 export function servingReport(state: NodeState): ServingReport | undefined {
   const { result, entryPointFailure } = state.serving
-  const waiting = awaitsBaseline(state) ? TAKING_BASELINE : servingFailure(state)
+  const waiting = awaitsBaseline(state) ? (result?.failure ?? TAKING_BASELINE) : servingFailure(state)
   const skipped = result?.skipped ?? null
-  if (waiting === null && skipped === null && entryPointFailure === null) return undefined
+  const failed = result?.isOverdue === true ? result.failure : null
+  if (waiting === null && failed === null && skipped === null && entryPointFailure === null) return undefined
   return {
-    ...(waiting !== null && { waiting }),
+    ...(waiting !== null && { waiting: waiting.slice(0, TEXT_MAX) }),
+    ...(failed !== null && { failed: failed.slice(0, TEXT_MAX) }),
     ...(skipped !== null && { skipped: skipped.slice(0, TEXT_MAX) }),
     ...(entryPointFailure !== null && { isEntryPointDown: true }),
   }

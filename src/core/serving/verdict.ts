@@ -17,13 +17,18 @@ export const isWaived = (annotation: string, check: Check): boolean =>
     .split(/[\s,]+/)
     .some((word) => word === check || word === 'all' || (word === 'pod' && POD_CHECKS.includes(check)))
 
-const outcomeSchema = z.object({ state: z.enum(['passed', 'failed', 'skipped']), reason: z.string() })
+/** `skipped`: the check does not apply. `unknown`: it applies or may apply, but has no result. */
+const outcomeSchema = z.object({
+  state: z.enum(['passed', 'failed', 'skipped', 'unknown']),
+  reason: z.string(),
+})
 export type Outcome = z.infer<typeof outcomeSchema>
 export type Outcomes = Readonly<Record<Check, Outcome>>
 
 export const PASSED: Outcome = { state: 'passed', reason: '' }
 export const failed = (reason: string): Outcome => ({ state: 'failed', reason })
 export const skipped = (reason: string): Outcome => ({ state: 'skipped', reason })
+export const unknown = (reason: string): Outcome => ({ state: 'unknown', reason })
 
 export const mapChecks = (outcomeOf: (check: Check) => Outcome): Outcomes =>
   Object.fromEntries(CHECKS.map((check) => [check, outcomeOf(check)])) as Outcomes
@@ -37,20 +42,35 @@ export const baselineSchema = z.object({
 })
 export type Baseline = z.infer<typeof baselineSchema>
 
-export const NO_BASELINE = skipped('no result from before the change')
+export const outcomeBefore = (baseline: Baseline | null, check: Check): Outcome =>
+  baseline?.outcomes[check] ?? unknown('no baseline was recorded')
 
-export const compare = (before: Baseline['outcomes'], after: Outcomes): Outcomes =>
+/**
+ * A check whose earlier result is unknown has to pass, because its failure may be new.
+ * @param optional the checks that remain unknown instead
+ */
+export const compare = (
+  baseline: Baseline | null,
+  outcomes: Outcomes,
+  optional: readonly Check[],
+): Outcomes =>
   mapChecks((check) => {
-    const { state, reason } = before[check] ?? NO_BASELINE
-    if (state === 'passed' || after[check].state === 'passed') return after[check]
-    return skipped(state === 'failed' ? 'failed before the change too' : reason)
+    const [before, after] = [outcomeBefore(baseline, check), outcomes[check]]
+    if (after.state === 'passed') return after
+    if (before.state === 'failed') return skipped('failed before the change too')
+    if (before.state === 'skipped') return before
+    if (after.state === 'skipped') return after
+    if (before.state === 'passed') return failed(after.reason)
+    return optional.includes(check)
+      ? unknown(`unknown before the change: ${before.reason}`)
+      : failed(`${after.reason}; its result before the change is unknown`)
   })
 
 export const failurePrefix = (check: Check): string => `the ${check} check fails`
 
 export function summarize(outcomes: Outcomes): Omit<ServingResult, 'isOverdue'> {
   const first = CHECKS.find((check) => outcomes[check].state === 'failed')
-  const left = CHECKS.filter((check) => outcomes[check].state === 'skipped')
+  const left = CHECKS.filter((check) => ['skipped', 'unknown'].includes(outcomes[check].state))
   const groups = [...new Set(left.map((check) => outcomes[check].reason))].map((reason) => {
     const checks = left.filter((check) => outcomes[check].reason === reason)
     return `${checks.length === CHECKS.length ? 'all' : checks.join(', ')} (${reason})`
@@ -90,8 +110,16 @@ export function readyWorkloads(pods: readonly WorkloadPod[], deadlineMs: number)
   })
 }
 
-/** A workload that was deleted, or has moved to another machine, has no pod in `pods` and is not awaited. */
-export const awaitedPods = (workloads: Baseline['workloads'], pods: readonly WorkloadPod[]): WorkloadPod[] =>
-  workloads.flatMap(({ owner, isSlow }) =>
-    pods.filter((pod) => pod.owner === owner && (isSlow ? pod.container === null : !pod.isReady)),
-  )
+/**
+ * A workload that was deleted, or has moved to another machine, has no pod in `pods` and is not awaited.
+ * @param workloads null if it is unknown which were ready, so that all are awaited
+ */
+export const awaitedPods = (
+  workloads: Baseline['workloads'] | null,
+  pods: readonly WorkloadPod[],
+): WorkloadPod[] =>
+  workloads === null
+    ? pods.filter(({ isReady }) => !isReady)
+    : workloads.flatMap(({ owner, isSlow }) =>
+        pods.filter((pod) => pod.owner === owner && (isSlow ? pod.container === null : !pod.isReady)),
+      )

@@ -11,15 +11,16 @@ import {
   failed,
   isWaived,
   mapChecks,
-  NO_BASELINE,
   type Outcome,
   type Outcomes,
+  outcomeBefore,
   PASSED,
   POD_CHECKS,
   readyWorkloads,
   SKIP_ANNOTATION,
   skipped,
   summarize,
+  unknown,
   type WorkloadPod,
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
@@ -31,6 +32,10 @@ import type { EntryPoint, Survey } from './survey.ts'
 export interface CheckedMachine {
   /** Null if the machine does not run the containerd of k3s or k0s. */
   sandboxImage(): string | null
+  /** Whether k3s or k0s has started and is ready. */
+  isReady(): boolean
+  /** False for an agent whose servers all run a release without serving checks. */
+  canSurvey(): boolean
   /** Returns null if the machine has no Node. Throws if Kubernetes cannot be asked. */
   survey(pod: TestPodRequest): Promise<Survey | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
@@ -58,6 +63,7 @@ interface Run {
   podFailure: string | null
   lastMeasured: Outcomes | null
   isPodRefused: boolean
+  hasSaveFailed: boolean
   isDone: boolean
 }
 
@@ -66,17 +72,18 @@ const SLOW_ROUND_MS = 10_000
 const IDLE_MS = 3_600_000
 /** A check that fails before the change is repeated for this long, because a new pod's network may lag. */
 const BASELINE_RETRY_MS = 15_000
+const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
 
 export class RolloutChecks {
   readonly #machine: CheckedMachine
-  #baseline: Baseline | null
+  #stored: Baseline | null
   #run: Run | null = null
   /** True after a restart too, because a fallback or a power cut leaves the test pod behind. */
   #mayHavePod: boolean
 
   constructor(machine: CheckedMachine, stored: Baseline | null) {
     this.#machine = machine
-    this.#baseline = stored
+    this.#stored = stored
     this.#mayHavePod = stored?.image != null
   }
 
@@ -91,6 +98,7 @@ export class RolloutChecks {
       podFailure: null,
       lastMeasured: null,
       isPodRefused: false,
+      hasSaveFailed: false,
       isDone: false,
     }
   }
@@ -103,11 +111,15 @@ export class RolloutChecks {
     return this.#run?.order.phase === 'after' && !this.#run.isDone
   }
 
-  /** Whether pods could not start or be reached before the current change. */
+  /** Whether pods could not start or be reached before the current change, or Kubernetes did not answer. */
   get wasBroken(): boolean {
-    const baseline = this.#baseline
-    if (baseline === null || baseline.change !== this.#run?.order.change) return false
-    return ['pod', 'service', 'ingress'].some((check) => baseline.outcomes[check]?.state === 'failed')
+    const outcomes = this.#run && this.#baselineOf(this.#run)?.outcomes
+    const states = ['pod', 'service', 'ingress'].map((check) => outcomes?.[check]?.state)
+    return states.includes('failed') || states.includes('unknown')
+  }
+
+  #baselineOf({ order }: Run): Baseline | null {
+    return this.#stored?.change === order.change ? this.#stored : null
   }
 
   /** @returns the time until the next round, in milliseconds */
@@ -123,48 +135,67 @@ export class RolloutChecks {
   }
 
   async #recordBaseline(run: Run): Promise<void> {
-    const { sandboxImage, saveBaseline, report, log } = this.#machine
+    const { sandboxImage, report, log } = this.#machine
     const { change, baselineMs, deadlineMs } = run.order
-    if (this.#baseline?.change !== change) {
+    if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
-      const outcomes =
-        image === null
-          ? mapChecks(() => skipped('no built-in containerd'))
-          : await this.#round(run, image, [])
-      const summary = summarize(outcomes)
-      const end = Math.min(run.startedAt + baselineMs, (run.settledAt ?? Infinity) + BASELINE_RETRY_MS)
-      if (summary.failure !== null && performance.now() < end) return
-      this.#baseline = { change, image, outcomes, workloads: readyWorkloads(run.pods, deadlineMs) }
-      // A full disk must not block the command that frees it.
-      await saveBaseline(this.#baseline).catch((error: unknown) =>
-        log('warn', 'serving.baseline-not-saved', { message: errorText(error) }),
-      )
-      log('info', 'serving.baseline', { ...summary, tookMs: elapsedMs(run) })
+      const outcomes = image === null ? NO_CONTAINERD : await this.#round(run, image, [])
+      const states = CHECKS.map((check) => outcomes[check].state)
+      const isSettled = performance.now() >= (run.settledAt ?? Infinity) + BASELINE_RETRY_MS
+      const mayImprove = states.includes('unknown') || (states.includes('failed') && !isSettled)
+      if (mayImprove && elapsedMs(run) < baselineMs) return
+      const baseline = { change, image, outcomes, workloads: readyWorkloads(run.pods, deadlineMs) }
+      if (!(await this.#save(run, baseline))) return
+      this.#stored = baseline
+      log('info', 'serving.baseline', { ...summarize(outcomes), tookMs: elapsedMs(run) })
     }
     run.isDone = true
     report({ kind: 'serving.baseline', change })
   }
 
+  /** @returns whether the change may begin */
+  async #save(run: Run, baseline: Baseline): Promise<boolean> {
+    const { saveBaseline, report, log } = this.#machine
+    try {
+      await saveBaseline(baseline)
+      return true
+    } catch (error) {
+      if (!run.hasSaveFailed) log('warn', 'serving.baseline-not-saved', { message: errorText(error) })
+      run.hasSaveFailed = true
+      // A full disk must not block a rollback, or the command that frees it.
+      if (!run.order.isTrial || baseline.image === null) return true
+      const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
+      report({
+        kind: 'serving.result',
+        order: run.order,
+        result: { failure, skipped: null, isOverdue: false },
+      })
+      return false
+    }
+  }
+
   async #verify(run: Run): Promise<void> {
-    const { sandboxImage, uncordon, report, log } = this.#machine
-    const baseline = this.#baseline?.change === run.order.change ? this.#baseline : null
-    const current =
-      baseline?.image == null
-        ? mapChecks(() => NO_BASELINE)
-        : await this.#round(run, sandboxImage() ?? baseline.image, baseline.workloads)
-    const outcomes = compare(baseline?.outcomes ?? {}, current)
+    const { sandboxImage, isReady, uncordon, report, log } = this.#machine
+    const baseline = this.#baselineOf(run)
+    // Only a distribution that has started has configured its containerd.
+    if (baseline === null && !isReady()) return
+    const image = baseline?.image === null ? null : (sandboxImage() ?? baseline?.image ?? null)
+    const isKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
+    const workloads = isKnown ? baseline.workloads : null
+    const current = image === null ? NO_CONTAINERD : await this.#round(run, image, workloads)
+    const outcomes = compare(baseline, current, optionalIfUnknown(run, baseline))
     const summary = summarize(outcomes)
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
     // An evicted pod with a local volume can only return to this machine, once everything else works.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
-    const isPodWaiting = awaitedPods(baseline?.workloads ?? [], run.pods).some((pod) => !pod.isScheduled)
+    const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
     // The evicted pod may also be the admission webhook without which the test pod is refused.
     if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
-  async #round(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
+  async #round(run: Run, image: string, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     let outcomes: Outcomes
     try {
       outcomes = await this.#measure(run, image, workloads)
@@ -174,7 +205,7 @@ export class RolloutChecks {
       outcomes = mapChecks((check) => {
         const last = run.lastMeasured?.[check]
         const known = last?.state === 'failed' ? `${last.reason}; now ` : ''
-        return failed(`${known}Kubernetes does not answer: ${errorText(error)}`)
+        return unknown(`${known}Kubernetes does not answer: ${errorText(error)}`)
       })
     }
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
@@ -187,11 +218,12 @@ export class RolloutChecks {
     )
   }
 
-  async #measure(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
+  async #measure(run: Run, image: string, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     const machine = this.#machine
+    if (!machine.canSurvey()) return mapChecks(() => skipped('all servers run muster 0.3.0 or older'))
     // The test pod is deleted early, because it may occupy the Node's last place.
     const isRequired = (check: Check): boolean =>
-      run.order.phase === 'before' || this.#baseline?.outcomes[check]?.state === 'passed'
+      ['passed', 'unknown'].includes(outcomeBefore(this.#baselineOf(run), check).state)
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
     const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)
@@ -204,7 +236,7 @@ export class RolloutChecks {
     const [ofPod, ingress, lan] = await Promise.all([
       this.#checkPod(run, survey, running),
       entryPoint === null ? noIngress : machine.probeEntryPoint(entryPoint),
-      entryPoint === null || run.passed.has('lan') ? noIngress : machine.probeFromLan(entryPoint.port),
+      entryPoint === null || run.passed.has('lan') ? noIngress : machine.probeFromLan(entryPoint.nodePort),
     ])
     const outcomes: Outcomes = {
       ...ofPod,
@@ -238,11 +270,20 @@ export class RolloutChecks {
     const pid = running.get(container)
     if (pid !== undefined) return { pod: PASSED, ...(await this.#machine.probeFromPod(pid, survey)) }
     const hidden = 'the process of the test pod is not visible'
+    const wasVisible = ['passed', 'failed'].includes(outcomeBefore(this.#baselineOf(run), 'service').state)
     return {
       pod: PASSED,
-      ...wholePodNetwork(run.order.phase === 'before' ? skipped(hidden) : failed(hidden)),
+      ...wholePodNetwork(wasVisible ? failed(hidden) : skipped(hidden)),
     }
   }
+}
+
+/** The checks that do not have to pass if their result before the change is unknown. */
+function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[] {
+  // Kubernetes did not answer before. A repair may have to reach all machines before any check can pass.
+  if (baseline !== null) return run.order.isTrial ? [] : CHECKS
+  // Releases up to 0.3.0 record no baseline. An app that was already broken delays their upgrade, but does not fail it.
+  return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['workloads'] : []
 }
 
 const elapsedMs = ({ startedAt }: Run): number => Math.round(performance.now() - startedAt)

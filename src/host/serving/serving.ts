@@ -29,6 +29,7 @@ import { itemsFrom, itemsFromAnyServer, type Members } from '../observe/health/a
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
+import { isSandboxImage } from './sandbox-image.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
 
 export interface ServingOptions
@@ -51,6 +52,7 @@ export interface Serving {
 
 const ANSWER_MS = 10_000
 const PODS_MAX = 2_000
+const WRONG_IMAGE = { state: 'refused', reason: 'the server does not know this sandbox image' } as const
 
 function readOrEmpty(path: string): string {
   try {
@@ -68,6 +70,8 @@ export function startServing(options: ServingOptions): Serving {
     {
       ...options,
       sandboxImage: () => sandboxImage(options),
+      isReady: () => options.status().self.stage === 'ready',
+      canSurvey: () => options.status().self.role === 'server' || otherServers(options).length > 0,
       survey: (pod) => survey(options, pod),
       runningContainers,
       probeFromPod,
@@ -126,6 +130,14 @@ async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | 
   })
 }
 
+/** Leaves out servers of releases up to 0.3.0, which do not answer the calls of the serving checks. */
+function otherServers(options: ServingOptions): StatusNode[] {
+  const { nodes, self } = options.status()
+  return nodes.filter(
+    ({ id, role, version = '' }) => role === 'server' && id !== self.id && !/^0\.[0-3]\./.test(version),
+  )
+}
+
 /** An agent's credentials cannot create pods, so it asks a server. */
 async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
   const { role, name } = options.status().self
@@ -155,7 +167,7 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
     itemsMax: 1,
     answerMs: ANSWER_MS,
   } as const
-  const others = status.nodes.filter(({ id, role }) => role === 'server' && id !== status.self.id)
+  const others = otherServers(options)
   const answers = (await Promise.all(others.map(({ id }) => itemsFrom(options, id, asked)))).flat()
   if (answers.includes(true)) return PASSED
   if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
@@ -182,9 +194,12 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
       { isRoutine: true },
       async ({ pod }, _, from) => {
         const name = memberOf(from)?.name
-        const found =
-          name === undefined ? null : await withOwnApi(options, (api) => surveyNode(api, name, pod))
-        return found === null ? [] : [{ ...found, pods: [] }, ...found.pods]
+        if (name === undefined) return []
+        const isAllowed =
+          pod === null || isSandboxImage(pod.image, sandboxImage(options), options.settings().k3s)
+        const found = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
+        if (found === null) return []
+        return [{ ...found, testPod: isAllowed ? found.testPod : WRONG_IMAGE, pods: [] }, ...found.pods]
       },
     ),
   ]

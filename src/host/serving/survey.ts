@@ -16,6 +16,8 @@ const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).ma
 export type Target = z.infer<typeof targetSchema>
 
 const entryPointSchema = targetSchema.extend({
+  /** Other machines probe this port. Their own kube-proxy would intercept a connection to the load balancer's port. */
+  nodePort: targetSchema.shape.port,
   /** The pod of k3s' load balancer on the machine, or null for a NodePort. `host` is null unless the pod is ready. */
   balancer: z.object({ host: ipSchema.nullable() }).nullable(),
 })
@@ -109,8 +111,9 @@ export async function findEntryPoint(api: Requests, node: KubernetesNode): Promi
       labelSelector: `${BALANCER}name=${metadata.name},${BALANCER}namespace=${metadata.namespace}`,
       fieldSelector: `spec.nodeName=${node.name}`,
     })
-    if (pod === undefined) return { host, port: web.nodePort, balancer: null }
-    return { host, port: web.port, balancer: { host: (isReady(pod) && pod.status.podIP) || null } }
+    const { port, nodePort } = web
+    if (pod === undefined) return { host, port: nodePort, nodePort, balancer: null }
+    return { host, port, nodePort, balancer: { host: (isReady(pod) && pod.status.podIP) || null } }
   }
   return null
 }

@@ -1,9 +1,10 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import type { ServingResult } from '../../../src/core/serving/state.ts'
+import type { ServingOrder, ServingResult } from '../../../src/core/serving/state.ts'
 import { type Baseline, failed, PASSED, type WorkloadPod } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import { wholePodNetwork } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
+import { isSandboxImage } from '../../../src/host/serving/sandbox-image.ts'
 import type { Survey } from '../../../src/host/serving/survey.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }))
@@ -23,56 +24,149 @@ const HEALTHY: Survey = {
   service: null,
   dns: null,
   peers: [],
-  entryPoint: { host: '127.0.0.1', port: 80, balancer: null },
+  entryPoint: { host: '127.0.0.1', port: 80, nodePort: 30_080, balancer: null },
   pods: [TILL],
 }
 const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...TILL, ...changes }] })
 const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 
-/** Runs both phases with a reboot in between. Null stands for a Kubernetes that does not answer. */
+/** Starts one phase. Null stands for a Kubernetes that does not answer. */
+function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stored: Baseline | null = null) {
+  const results: ServingResult[] = []
+  const machine = {
+    sandboxImage: (): string | null => 'pause',
+    isReady: (): boolean => true,
+    canSurvey: (): boolean => true,
+    survey: async (pod): Promise<Survey> =>
+      state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
+    runningContainers: async () => new Map([['live', '7']]),
+    probeFromPod: async () => wholePodNetwork(PASSED),
+    probeEntryPoint: async () => PASSED,
+    probeFromLan: vi.fn(async (_: number) => PASSED),
+    uncordon: vi.fn(async () => undefined),
+    saveBaseline: vi.fn(async (_: Baseline) => undefined),
+    withoutSecrets: (text) => text,
+    report: (event) => event.kind === 'serving.result' && results.push(event.result),
+    log: () => undefined,
+  } satisfies CheckedMachine
+  const checks = new RolloutChecks(machine, stored)
+  const times = { baselineMs: 45_000, deadlineMs: 600_000 }
+  checks.apply({ change: 'a', phase: 'after', isTrial: true, revision: 0, ...times, ...order })
+  const round = async (): Promise<ServingResult | undefined> => {
+    vi.advanceTimersByTime(await checks.reconcile())
+    return results.at(-1)
+  }
+  return { machine, checks, round }
+}
+
+/** Runs both phases with a reboot in between. */
 async function change(
   before: Partial<Survey> | null,
   after: Partial<Survey> | null,
-  losesLastRequest = false,
+  { losesLastRequest = false, isTrial = true } = {},
 ) {
-  let stored: Baseline | null = null
-  const results: ServingResult[] = []
-  const uncordon = vi.fn(async () => undefined)
-  for (const [phase, state] of [
-    ['before', before],
-    ['after', after],
-  ] as const) {
-    const machine: CheckedMachine = {
-      sandboxImage: () => 'pause',
-      survey: async (pod) =>
-        state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
-      runningContainers: async () => new Map([['live', '7']]),
-      probeFromPod: async () => wholePodNetwork(PASSED),
-      probeEntryPoint: async () => PASSED,
-      probeFromLan: async () => PASSED,
-      uncordon,
-      saveBaseline: async (baseline) => {
-        stored = baseline
-      },
-      withoutSecrets: (text) => text,
-      report: (event) => event.kind === 'serving.result' && results.push(event.result),
-      log: () => undefined,
-    }
-    const checks = new RolloutChecks(machine, stored)
-    checks.apply({ change: 'a', phase, revision: 0, baselineMs: 45_000, deadlineMs: 600_000 })
-    do vi.advanceTimersByTime(await checks.reconcile())
-    while (checks.awaitsBaseline)
-    if (phase === 'after' && losesLastRequest) {
-      machine.survey = () => Promise.reject(new Error('timeout'))
-      await checks.reconcile()
-    }
+  const first = start({ phase: 'before', isTrial }, before)
+  while (first.checks.awaitsBaseline) await first.round()
+  const { machine, round } = start({ isTrial }, after, first.machine.saveBaseline.mock.lastCall?.[0])
+  if (losesLastRequest) {
+    await round()
+    machine.survey = () => Promise.reject(new Error('timeout'))
   }
-  return { ...results.at(-1), isUncordoned: uncordon.mock.calls.length > 0 }
+  return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
+
+describe('if Kubernetes did not answer before the change', () => {
+  test.each([NO_PODS, till({ isReady: false }), null])(
+    'an image has to pass all checks (%#)',
+    async (after) => {
+      expect((await change(null, after)).failure).toContain('its result before the change is unknown')
+    },
+  )
+
+  test('a command is not blocked, and its checks are reported as unknown', async () => {
+    expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
+      failure: null,
+      skipped:
+        'pod, service, cross-node, dns (unknown before the change: Kubernetes does not answer: timeout)',
+    })
+  })
+})
+
+describe('a baseline that cannot be saved', () => {
+  test('delays a new image until it is saved, and the status says why', async () => {
+    const { machine, checks, round } = start({ phase: 'before' }, {})
+    machine.saveBaseline.mockRejectedValueOnce(new Error('ENOSPC'))
+    expect((await round())?.failure).toBe('the serving checks cannot save their baseline: ENOSPC')
+    expect(checks.awaitsBaseline).toBe(true)
+    await round()
+    expect(checks.awaitsBaseline).toBe(false)
+  })
+
+  test('does not delay a rollback or a command', async () => {
+    const { machine, checks, round } = start({ phase: 'before', isTrial: false }, {})
+    machine.saveBaseline.mockRejectedValue(new Error('ENOSPC'))
+    await round()
+    expect(checks.awaitsBaseline).toBe(false)
+  })
+})
+
+describe('without a baseline, as after an upgrade from 0.3.0', () => {
+  test('a good image passes', async () => {
+    expect(await start({}, {}).round()).toMatchObject({ failure: null, skipped: null })
+  })
+
+  test('an image on which no pod starts still fails at the deadline', async () => {
+    const { round } = start({}, NO_PODS)
+    vi.advanceTimersByTime(600_000)
+    expect(await round()).toMatchObject({ failure: expect.stringContaining('no runc'), isOverdue: true })
+  })
+
+  test('a broken app is awaited for half of the deadline, and then reported as unknown', async () => {
+    const { round } = start({}, till({ isReady: false }))
+    expect((await round())?.failure).toContain('default/till')
+    vi.advanceTimersByTime(300_000)
+    expect(await round()).toMatchObject({
+      failure: null,
+      skipped: 'workloads (unknown before the change: no baseline was recorded)',
+    })
+  })
+
+  test('a containerd that has not started is not mistaken for an external runtime', async () => {
+    const { machine, round } = start({}, {})
+    machine.sandboxImage = () => null
+    machine.isReady = () => false
+    expect(await round()).toBeUndefined()
+    machine.isReady = () => true
+    expect(await round()).toMatchObject({ failure: null, skipped: 'all (no built-in containerd)' })
+  })
+
+  test('an agent that is upgraded before all servers passes', async () => {
+    const { machine, round } = start({}, null)
+    machine.canSurvey = () => false
+    expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
+  })
+})
+
+test.each([
+  ['docker.io/rancher/mirrored-pause:3.10', true],
+  ['registry.example.org:5000/pause:3.11', true],
+  ['registry.example.org:5000/shell:3.10', false],
+  ['registry.example.org:5001/pause:3.10', false],
+  ['example.org/rancher/mirrored-pause:3.10', false],
+  ['busybox', false],
+])('an agent may ask for a test pod of %s: %s', (image, isAllowed) => {
+  expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
+})
+
+test('other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
+  const { machine, round } = start({ phase: 'before' }, {})
+  await round()
+  expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
+})
 
 describe('a change', () => {
   test('keeps the cause of its failure when a later request to Kubernetes is lost', async () => {
-    expect((await change({}, NO_PODS, true)).failure).toBe(
+    expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
     )
   })
