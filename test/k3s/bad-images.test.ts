@@ -12,6 +12,7 @@ import {
   WITHOUT_METRICS,
 } from '../../lab/k3s/with-add-ons.ts'
 import { until } from '../../lab/machines/until.ts'
+import { secondsAddedByChecks } from '../../lab/slots/check-time.ts'
 import { applyDefect, DRIVER_PATH } from '../../lab/slots/defects.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
 import { createCluster, logged } from '../lab/cluster.ts'
@@ -104,6 +105,7 @@ function useSite(servers: number, spare: number): void {
     createInterface(spawn(file, args).stdout).on('line', (line) => requests.push(JSON.parse(line)))
   })
   beforeEach(async ({ task }) => {
+    site.dropsBaseline = false
     await untilServing(Math.min(servers, 2))
     return () =>
       console.log(
@@ -124,14 +126,37 @@ function longestGapMs(): number {
 
 const lastPasses = () => site.hosts.map((host) => logged(host, 'serving.passed').at(-1))
 
+/** Changes the settings, and waits for the end of their rollout. */
+async function addArgument(argument: string): Promise<void> {
+  const previous = lastPasses()[0]?.at
+  await site.muster('config', 'add', '--yes', '--accept-downtime', 'distribution.args', argument)
+  await site.until(
+    'the rollout ends',
+    ({ rollout }) =>
+      lastPasses()[0]?.at !== previous && (rollout?.kind !== 'distribution' || rollout.state === 'done'),
+  )
+}
+
 describeNeeds(['containerd', 'images'], 'three servers', () => {
   useSite(3, 0)
 
-  it.each(GOOD_UPGRADES)('keep good image %i, although one app was broken before', async (number) => {
-    await site.upgrade(`good-${number}`)
-    expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })
-    expect(lastPasses()).toMatchObject(site.hosts.map(() => ({ skipped: null })))
-    expect(failures()).toEqual([])
+  it.each([
+    ['forward-drop', /the (service|cross-node) check fails/],
+    ['no-vxlan', /the cross-node check fails/],
+    ['no-lan-forwarding', /the lan check fails/],
+    ['no-driver', /the workloads check fails: default\/driver/],
+    ['no-containers', NO_CONTAINERS],
+  ])('fall back from %s at the first machine', async (version, failure) => {
+    await site.upgrade(version)
+    await site.expectFallback(version, failure, LASTING_MS)
+    expect(longestGapMs()).toBeLessThan(15_000)
+  })
+
+  it('fall back from an image that does not boot', async () => {
+    await site.upgrade('no-boot')
+    expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
+    expect(site.rebooted.size).toBe(1)
+    expect(longestGapMs()).toBeLessThan(15_000)
   })
 
   it('move the shared address away from a server that stops forwarding, and report it until it is fixed', async () => {
@@ -152,7 +177,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
   // A package update has done this: https://github.com/openshift/origin/issues/9931
   it('halt a command that turns IP forwarding off at the first machine, and run the command that repairs it', async () => {
     const run = (value: number, timeout: string) =>
-      site.muster('act', 'run', '--all', '--timeout', timeout, '--', 'sysctl', `net.ipv4.ip_forward=${value}`)
+      site.muster('run', '--all', '--timeout', timeout, '--', 'sysctl', `net.ipv4.ip_forward=${value}`)
     await run(0, '1m')
     const { reason, nodes } = await site.outcome('ip_forward=0')
     expect(reason).toMatch(/the (service|cross-node) check fails/)
@@ -162,23 +187,12 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     expect(await site.outcome('ip_forward=1')).toMatchObject({ state: 'done' })
   })
 
-  it.each([
-    ['forward-drop', /the (service|cross-node) check fails/],
-    ['no-vxlan', /the cross-node check fails/],
-    ['no-lan-forwarding', /the lan check fails/],
-    ['no-driver', /the workloads check fails: default\/driver/],
-    ['no-containers', NO_CONTAINERS],
-  ])('fall back from %s at the first machine', async (version, failure) => {
-    await site.upgrade(version)
-    await site.expectFallback(version, failure, LASTING_MS)
-    expect(longestGapMs()).toBeLessThan(15_000)
-  })
-
-  it('fall back from an image that does not boot', async () => {
-    await site.upgrade('no-boot')
-    expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
-    expect(site.rebooted.size).toBe(1)
-    expect(longestGapMs()).toBeLessThan(15_000)
+  it.each(GOOD_UPGRADES)('keep good image %i, although one app was broken before', async (number) => {
+    await site.upgrade(`good-${number}`)
+    expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })
+    console.log(`the checks added ${site.hosts.map(secondsAddedByChecks).join(', ')} s`)
+    expect(lastPasses()).toMatchObject(site.hosts.map(() => ({ skipped: null })))
+    expect(failures()).toEqual([])
   })
 })
 
@@ -204,6 +218,19 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(await kubectl('get pods -A')).not.toContain('muster-check')
   })
 
+  it('falls back from forward-drop without a baseline', async () => {
+    site.dropsBaseline = true
+    await site.upgrade('forward-drop', '--accept-downtime')
+    await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
+  })
+
+  it('keeps a good image without a baseline, although one app is broken', async () => {
+    site.dropsBaseline = true
+    await site.upgrade('unrecorded', '--accept-downtime', '--health-deadline', '3m')
+    expect(await site.outcome('unrecorded')).toMatchObject({ state: 'done' })
+    expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('workloads (unknown') }])
+  })
+
   it('does not show the shop as up while the Ingress is unreachable', async () => {
     const host = site.cluster.host(1)
     await applyDefect(host, 'forward-drop')
@@ -213,21 +240,25 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     await applyDefect(host, 'none')
   })
 
+  it('skips the test pod on a full Node', async () => {
+    const pods = await kubectl(
+      'get pods -A -o name --field-selector=status.phase!=Succeeded,status.phase!=Failed',
+    )
+    await addArgument(`--kubelet-arg=max-pods=${pods.trim().split('\n').length}`)
+    await site.muster('run', '--accept-downtime', '--', 'true')
+    expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('the Node is full') }])
+  })
+
   it('checks new settings, on itself and on an agent', async () => {
     await site.start([site.cluster.host(2)])
-    await site.muster(
-      'config',
-      'add',
-      '--yes',
-      '--accept-downtime',
-      'distribution.args',
-      '--kubelet-arg=max-pods=100',
-    )
-    await eventually('the agent passes', async () => lastPasses()[1])
-    await site.until(
-      'the rollout ends',
-      ({ rollout }) => rollout?.kind !== 'distribution' || rollout.state === 'done',
-    )
+    await addArgument('--kubelet-arg=max-pods=100')
     expect(lastPasses()[1]).toMatchObject({ skipped: expect.stringMatching(/^lan [^;]+$/) })
+  })
+
+  it('skips the checks of disabled add-ons', async () => {
+    await addArgument('--disable=coredns,servicelb')
+    await eventually('the add-ons are gone', async () => !/coredns|svclb/.test(await kubectl('get pods -A')))
+    await site.muster('run', '--accept-downtime', '--', 'true')
+    expect(lastPasses()[0]).toMatchObject({ skipped: expect.stringContaining('dns (no ready DNS pod)') })
   })
 })

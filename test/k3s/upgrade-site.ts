@@ -1,4 +1,5 @@
 /** A k3s cluster that boots from slots, for tests that upgrade it to good and defective images. */
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -18,6 +19,8 @@ export class UpgradeSite {
   /** The names of the machines that have rebooted since the last upgrade began. */
   readonly rebooted = new Set<string>()
   readonly cluster: Cluster
+  /** Deletes the baseline at each boot, as if the previous image had muster 0.3.0. */
+  dropsBaseline = false
   #origin: OriginServer | null = null
 
   constructor(cluster: Cluster) {
@@ -25,7 +28,10 @@ export class UpgradeSite {
     this.machines = slotMachines({
       lab: cluster.lab,
       system: this.#makeImage('v1'),
-      bring: (_disk, version, host) => applyDefect(host, version),
+      bring: (disk, version, host) => {
+        if (this.dropsBaseline) rmSync(join(disk, 'state/serving-baseline.json'), { force: true })
+        return applyDefect(host, version)
+      },
       onReboot: ({ name }) => this.rebooted.add(name),
     })
   }

@@ -1,6 +1,7 @@
 /** What a person does on purpose: all machines reboot in turn, or are shut down. */
 import { existsSync } from 'node:fs'
 import { type LabHost, pathOn } from '../../machines/host.ts'
+import { secondsAddedByChecks } from '../../slots/check-time.ts'
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, type Say } from './outage.ts'
 import { eventually, type Shop, WANTS_OFF } from './shop.ts'
@@ -36,6 +37,7 @@ export async function rebootAll(shop: Shop, say: Say): Promise<Figure[]> {
       samples,
       target: { bound: 'below', value: 1 },
     },
+    inSeconds('serving checks, added to each reboot', shop.servers.map(secondsAddedByChecks), 15),
   ]
 }
 
