@@ -118,7 +118,7 @@ async function serveObjects(
       return json(await patch(state, caller, kind, namespace, name, request, body))
     case 'DELETE':
       if (name === null) break
-      return json(await remove(state, request, kind, namespace, name))
+      return json(await remove(state, request, kind, namespace, name, body))
   }
   throw new KubeError(
     405,
@@ -201,9 +201,12 @@ async function remove(
   kind: ResourceKind,
   namespace: string,
   name: string,
+  body: string,
 ): Promise<Kube> {
   if (kind === NODES) return state.deleteNode(name)
-  const isAtOnce = request.url?.endsWith('?gracePeriodSeconds=0') === true
+  const isAtOnce =
+    request.url?.endsWith('?gracePeriodSeconds=0') === true ||
+    JSON.parse(body || '{}').gracePeriodSeconds === 0
   if (kind !== PODS || isAtOnce) return state.objects.delete(kind, namespace, name)
   await endPod(state.objects, namespace, name)
   return state.objects.get(kind, namespace, name).catch(() => Kube.parse({ metadata: { name } }))

@@ -2,7 +2,8 @@
 
 import * as z from 'zod'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
-import { type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { objectText } from './app-report.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
 
@@ -17,18 +18,8 @@ const resourcesSchema = z.object({ resources: z.array(resourceSchema).nullish() 
 const groupsSchema = z.object({
   groups: z.array(z.object({ preferredVersion: z.object({ groupVersion: z.string() }) })),
 })
-const storedSchema = z.object({
-  metadata: z.object({
-    name: z.string(),
-    namespace: z.string().optional(),
-    annotations: z.record(z.string(), z.string()).default({}),
-    labels: z.record(z.string(), z.string()).default({}),
-    deletionTimestamp: z.string().nullish(),
-    ownerReferences: z.array(z.unknown()).default([]),
-  }),
-})
+const storedSchema = z.object({ metadata: metadataSchema })
 export type StoredObject = z.infer<typeof storedSchema>
-const listSchema = z.object({ items: z.array(storedSchema).nullish() })
 
 type ObjectName = Omit<WantedObject, 'value'>
 
@@ -87,11 +78,11 @@ export class ClusterObjects {
       const resources = await this.#resourcesOf(apiVersion).catch(() => [])
       for (const { name, kind, verbs } of resources) {
         if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
-        const path = `${pathOf(apiVersion)}/${name}?labelSelector=${encodeURIComponent(label)}`
-        const items = (await readObject(this.#api, path, listSchema))?.items ?? []
+        const path = `${pathOf(apiVersion)}/${name}`
+        const items = await listObjects(this.#api, path, storedSchema, { labelSelector: label })
         const left = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
         if (left !== undefined)
-          return objectText({ kind, namespace: left.namespace ?? null, name: left.name })
+          return objectText({ kind, namespace: left.namespace || null, name: left.name })
       }
     }
     return null

@@ -4,7 +4,8 @@
  */
 
 import * as z from 'zod'
-import { type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { eventSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { REPLACED, type Verdict } from './refusals.ts'
@@ -15,26 +16,10 @@ const KINDS = 'addon.k3s.cattle.io/gvks'
 const EVENT_PATIENCE_MS = 40_000
 
 const addonSchema = z.object({
-  metadata: z.object({
-    resourceVersion: z.string(),
-    annotations: z.record(z.string(), z.string()).default({}),
-  }),
-  spec: z.object({ checksum: z.string().default('') }).default({ checksum: '' }),
+  metadata: metadataSchema.omit({ name: true }),
+  spec: section({ checksum: text }),
 })
 type Addon = z.infer<typeof addonSchema>
-
-const eventsSchema = z.object({
-  items: z
-    .array(
-      z.object({
-        reason: z.string().default(''),
-        message: z.string().default(''),
-        lastTimestamp: z.string().nullish(),
-        source: z.object({ host: z.string().default('') }).default({ host: '' }),
-      }),
-    )
-    .nullish(),
-})
 
 export async function readAddon(look: Look): Promise<Verdict> {
   const addon = await readObject(look.api, `${ADDONS}/${look.owner}`, addonSchema)
@@ -49,11 +34,11 @@ export async function readAddon(look: Look): Promise<Verdict> {
 
 /** Events do not say which text they are about: only this server's, from after the file was written, count. */
 async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<string | null> {
-  const selector = encodeURIComponent(`involvedObject.kind=Addon,involvedObject.name=${owner}`)
-  const path = `/api/v1/namespaces/kube-system/events?fieldSelector=${selector}`
-  const fresh = ((await readObject(api, path, eventsSchema))?.items ?? [])
+  const fieldSelector = `involvedObject.kind=Addon,involvedObject.name=${owner}`
+  const path = '/api/v1/namespaces/kube-system/events'
+  const fresh = (await listObjects(api, path, eventSchema, { fieldSelector }))
     .filter(({ source }) => source.host === '' || source.host === node)
-    .map((event) => ({ ...event, at: Date.parse(event.lastTimestamp ?? '') }))
+    .map((event) => ({ ...event, at: event.lastTimestamp ?? 0 }))
     .filter(({ at }) => at > writtenAt)
     .sort((a, b) => b.at - a.at)
   const failure = fresh.find(({ reason }) => reason.endsWith('ManifestFailed'))

@@ -1,23 +1,19 @@
 /** Longhorn's volumes and their replicas, from its own objects. A cluster without Longhorn has none. */
 
 import * as z from 'zod'
-import { listObjects, metadataSchema, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { ReplicatedVolume } from '../../host/distribution/kubernetes/replicated-volumes.ts'
+import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
 const LONGHORN = '/apis/longhorn.io/v1beta2'
-const text = z.string().default('')
 
 const volumeSchema = z.object({
   metadata: metadataSchema,
-  spec: z.object({ nodeID: text }).prefault({}),
-  status: z
-    .object({
-      robustness: text,
-      kubernetesStatus: z
-        .object({ pvName: text, namespace: text, pvcName: text, lastPVCRefAt: text })
-        .prefault({}),
-    })
-    .prefault({}),
+  spec: section({ nodeID: text }),
+  status: section({
+    robustness: text,
+    kubernetesStatus: section({ pvName: text, namespace: text, pvcName: text, lastPVCRefAt: text }),
+  }),
 })
 const replicaSchema = z.object({
   metadata: z.object({ deletionTimestamp: z.string().nullish() }),

@@ -2,7 +2,8 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { MissingImage } from '../../core/status/apps/images.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
-import { pathOf, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemsFrom, type Members } from '../../host/observe/health/ask-servers.ts'
 import { MACHINE } from '../../host/observe/health/health-poller.ts'
 import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
@@ -14,14 +15,11 @@ export async function carryOutPull(
 ): Promise<void> {
   const { log } = options
   if (action.kind === 'end') {
-    const { uid, fault, machine, images } = action.pod
+    const { fault, machine, images } = action.pod
     if (fault !== null)
       log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: fault })
     // It runs nothing, and must not wait for a machine that is off.
-    await api.request('DELETE', pathOf('/api/v1', 'pods', action.pod), {
-      gracePeriodSeconds: 0,
-      preconditions: { uid },
-    })
+    await deletePod(api, action.pod, { gracePeriodSeconds: 0 })
   }
   if (action.kind !== 'begin') return
   const { pod, machine, image } = action.missing

@@ -20,14 +20,9 @@ import {
   withOwnApi,
 } from '../../host/distribution/control-plane.ts'
 import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
-import {
-  type KubernetesObject,
-  metadataSchema,
-  patchObject,
-  type Requests,
-  readObject,
-} from '../../host/distribution/kubernetes/objects.ts'
+import { patchObject, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
+import { type Metadata, metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
 
 const WRITTEN = 'muster.dev/written'
@@ -88,7 +83,7 @@ function replicasAmong(nodes: Nodes, tolerations: readonly Toleration[]): number
 }
 
 /** k3s notes which manifest an object came from. Those of its add-ons are named like the object. */
-const isOfK3s = ({ metadata }: KubernetesObject): boolean =>
+const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
   metadata.annotations['objectset.rio.cattle.io/owner-name'] === metadata.name
 
 // --- Traefik ---------------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ import {
   withOwnApi,
 } from '../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
-import { pathOf } from '../../host/distribution/kubernetes/objects.ts'
+import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import type { Members } from '../../host/observe/health/ask-servers.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
@@ -74,7 +74,7 @@ export function startSpreadingApps(options: SpreadAppsOptions): ControllerLoop {
 async function carryOut(api: KubernetesApi, { kind, pod }: SpreadAction, log: WriteLog): Promise<void> {
   const note = async (why: NotSpread, message: string): Promise<void> => {
     if (pod.notSpread === why) return
-    await api.request('PATCH', pathOf('/api/v1', 'pods', pod), {
+    await api.request('PATCH', podPath(pod), {
       metadata: { annotations: { [NOT_SPREAD_NOTE]: why } },
     })
     log('warn', 'app.not-spread', { pod: fullName(pod), message })

@@ -6,11 +6,11 @@ import * as z from 'zod'
 import { acceptsPod, type Taint, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
 import {
   listObjects,
-  metadataSchema,
   patchObject,
   pathOf,
   type Requests,
 } from '../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
 /** A copy of what muster wrote. Tolerations that differ from it are a person's, and stay. */

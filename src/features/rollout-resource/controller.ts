@@ -21,6 +21,8 @@ import {
   type KubernetesApi,
   KubernetesApiError,
 } from '../../host/distribution/kubernetes/api.ts'
+import { readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import type { CommandIssuer } from '../../host/state/core-driver.ts'
 import { orderedBy, type RolloutClusterState, reconcileRollout, type StepOutcomes } from './reconcile.ts'
 import { type RolloutResource, type RolloutStatus, resourceSchema } from './resource.ts'
@@ -222,29 +224,19 @@ const listSchema = z.object({
   items: z.array(z.unknown()),
 })
 
-const revisionSchema = z.object({
-  metadata: z.object({
-    resourceVersion: z.string(),
-    annotations: z.record(z.string(), z.string()).default({}),
-  }),
-})
-
 /** The API server takes a moment to serve a new kind. */
 const ESTABLISHED_MS = 1_000
 
 async function define(api: KubernetesApi): Promise<void> {
   const { name, annotations } = DEFINITION.metadata
   const path = `${DEFINITIONS_PATH}/${name}`
-  let text: string
-  try {
-    text = await api.request('GET', path)
-  } catch (error) {
-    if (!(error instanceof KubernetesApiError) || error.status !== 404) throw error
+  const stored = await readObject(api, path, z.object({ metadata: metadataSchema }))
+  if (stored === null) {
     await api.request('POST', DEFINITIONS_PATH, DEFINITION)
     await sleep(ESTABLISHED_MS)
     return
   }
-  const { metadata } = revisionSchema.parse(JSON.parse(text))
+  const { metadata } = stored
   if (Number(metadata.annotations[REVISION_KEY] ?? 0) >= Number(annotations[REVISION_KEY])) return
   const { resourceVersion } = metadata
   await api.request('PUT', path, { ...DEFINITION, metadata: { ...DEFINITION.metadata, resourceVersion } })

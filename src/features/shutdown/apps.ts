@@ -5,8 +5,8 @@
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { CORDONED } from '../../host/distribution/kubernetes/nodes/drain.ts'
-import { mustLeave } from '../../host/distribution/kubernetes/nodes/pods.ts'
-import { listObjects, pathOf } from '../../host/distribution/kubernetes/objects.ts'
+import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
+import { deletePod, isDrainable } from '../../host/distribution/kubernetes/pods.ts'
 import { volumesToDetach } from './attachments.ts'
 
 /** `on` or `absent`: what the machine was at the shutdown. */
@@ -63,12 +63,12 @@ export async function stopApps(
   const ready = nodes.filter(({ name, ready }) => ready && going.includes(name))
   const pods = (await Promise.all(ready.map(({ name }) => api.pods(name))))
     .flat()
-    .filter((pod) => mustLeave(pod) && !spared.has(pod.namespace))
+    .filter((pod) => isDrainable(pod) && !spared.has(pod.metadata.namespace))
   // A pod that tolerates the cordon comes back at once, and is left alone then.
-  if (asked.size === 0) for (const { uid } of pods) asked.add(uid)
-  const left = pods.filter(({ uid }) => asked.has(uid))
+  if (asked.size === 0) for (const pod of pods) asked.add(pod.metadata.uid)
+  const left = pods.filter((pod) => asked.has(pod.metadata.uid))
   await Promise.all(
-    left.filter(({ isLeaving }) => !isLeaving).map((pod) => api.delete(pathOf('/api/v1', 'pods', pod))),
+    left.filter((pod) => !pod.isTerminating).map((pod) => deletePod(api, pod.metadata, { anyUid: true })),
   )
   return (
     left.length ||

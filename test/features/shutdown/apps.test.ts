@@ -3,18 +3,13 @@ import { SHUT_DOWN, startApps, stopApps } from '../../../src/features/shutdown/a
 import { APPS_WAIT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
 import { CORDONED } from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
-import type { Pod } from '../../../src/host/distribution/kubernetes/nodes/pods.ts'
+import { type Pod, podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 
-const pod = (namespace: string, name: string): Pod => ({
-  namespace,
-  name,
-  uid: name,
-  isLeaving: false,
-  isOver: false,
-  isMirror: false,
-  controller: 'ReplicaSet',
-})
+const pod = (namespace: string, name: string): Pod =>
+  podSchema.parse({
+    metadata: { namespace, name, uid: name, ownerReferences: [{ kind: 'ReplicaSet', controller: true }] },
+  })
 
 function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<string, Pod[]>) {
   const changes: unknown[] = []
@@ -22,9 +17,11 @@ function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<stri
   const api: Partial<KubernetesApi> = {
     nodes: async () => nodes.map((each) => ({ ready: true, ...each }) as KubernetesNode),
     pods: async (name) => pods[name] ?? [],
-    request: async (_, path) => JSON.stringify({ items: path.includes('webhook') ? [{ webhooks }, {}] : [] }),
+    request: async (method, path) => {
+      if (method === 'DELETE') changes.push(path)
+      return JSON.stringify({ items: path.includes('webhook') ? [{ webhooks }, {}] : [] })
+    },
     patchNode: async (name, patch) => void changes.push([name, patch]),
-    delete: async (path) => changes.push(path) > 0,
   }
   return { api: api as KubernetesApi, changes }
 }

@@ -10,10 +10,11 @@ import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
 import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { giveUp } from '../../../src/host/distribution/failover/mark-failed.ts'
-import { mayMove, podSchema, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { mayMove, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { settleReleased } from '../../../src/host/distribution/failover/released-pods.ts'
 import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })

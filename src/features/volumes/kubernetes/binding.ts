@@ -5,12 +5,10 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
-import { metadataSchema, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
+import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
-import { isConflict } from './records.ts'
-
-type Api = Pick<KubernetesApi, 'request'>
 
 const VOLUMES = '/api/v1/persistentvolumes'
 /** local-path deletes a volume's data on the machine that this names. */
@@ -19,16 +17,13 @@ const SELECTED = 'local.path.provisioner/selected-node'
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
-  metadata: metadataSchema.extend({
-    labels: z.record(z.string(), z.string()).optional(),
-    deletionTimestamp: z.string().nullish(),
-  }),
+  metadata: metadataSchema,
   spec: z.looseObject({ persistentVolumeReclaimPolicy: z.string().optional() }),
 })
 const pathOf = (object: unknown): string =>
   `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
-export async function withdrawVolume(api: Api, object: unknown): Promise<void> {
+export async function withdrawVolume(api: Requests, object: unknown): Promise<void> {
   const path = pathOf(object)
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     const now = await readObject(api, path, objectSchema)
@@ -41,14 +36,14 @@ export async function withdrawVolume(api: Api, object: unknown): Promise<void> {
         await patchObject(api, path, now, { metadata: { finalizers: null } })
       else await api.request('DELETE', path)
     } catch (error) {
-      if (!isConflict(error)) throw error
+      if (!hasStatus(error, 409)) throw error
     }
   }
   throw new Error('Kubernetes does not let go of the PersistentVolume')
 }
 
 /** It can be repeated, and also mends a withdrawal that was cut short. @param object as it was on the machine `from` */
-export async function bindVolume(api: Api, object: unknown, from: string, to: string): Promise<void> {
+export async function bindVolume(api: Requests, object: unknown, from: string, to: string): Promise<void> {
   const {
     metadata: { name, labels, annotations },
     spec,
@@ -79,7 +74,7 @@ const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phas
 const WAKE_MS = 250
 
 /** Kubernetes looks at a claim that has lost its volume only every 15 s, or when the claim changes. */
-export async function wakeClaim(api: Api, claim: string): Promise<void> {
+export async function wakeClaim(api: Requests, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     await sleep(WAKE_MS)

@@ -1,8 +1,8 @@
 /** Reads which volumes there are, and which of them muster can save. */
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
-import { metadataSchema, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
-import { listAll } from '../../../host/observe/health/read-workloads.ts'
+import { listObjects, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import type { NamedWhy } from '../core/listing.ts'
 import { policyOf } from '../core/policy.ts'
@@ -27,7 +27,7 @@ const detailsSchema = z.object({
 
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
-  const present = await listAll(api, '/api/v1/persistentvolumes', wholeObjectSchema)
+  const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
   // Until an order has ended, its volume counts as where it was.
   const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
@@ -36,7 +36,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
   const claims =
     objects.size === 0
       ? []
-      : await listAll(api, '/api/v1/persistentvolumeclaims', z.object({ metadata: metadataSchema }))
+      : await listObjects(api, '/api/v1/persistentvolumeclaims', z.object({ metadata: metadataSchema }))
   const annotations = new Map(
     claims.map(({ metadata }) => [`${metadata.namespace}/${metadata.name}`, metadata.annotations]),
   )

@@ -7,13 +7,14 @@ import * as z from 'zod'
 import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { KubernetesApiError, secretPath } from '../../../host/distribution/kubernetes/api.ts'
+import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
   listObjects,
-  metadataSchema,
   patchObject,
   type Requests,
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { type LocalVolume, recordSchema, type Site, type VolumeRecord } from '../core/record.ts'
 
 const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
@@ -34,17 +35,10 @@ const storedSchema = z
     record: recordSchema.safeParse(jsonOrNull(data.record)).data ?? null,
   }))
 
-export const isConflict = (error: unknown): boolean =>
-  error instanceof KubernetesApiError && error.status === 409
-
-export const readRecords = async (api: Requests): Promise<VolumeRecord[]> =>
-  (
-    await listObjects(
-      api,
-      `${CONFIG_MAPS}?labelSelector=${encodeURIComponent(`${LABEL}=record`)}`,
-      storedSchema,
-    )
-  ).flatMap(({ record }) => record ?? [])
+export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
+  const stored = await listObjects(api, CONFIG_MAPS, storedSchema, { labelSelector: `${LABEL}=record` })
+  return stored.flatMap(({ record }) => record ?? [])
+}
 
 /** A backup or a restore keeps etcd's disk busy, and one slow answer must not undo an hour's work. */
 const isBusy = (error: unknown): boolean =>
@@ -70,7 +64,7 @@ export async function changeRecord(
       else await api.request('POST', CONFIG_MAPS, { metadata, data })
       return record
     } catch (error) {
-      if (tries === TRIES_MAX || !(isConflict(error) || isBusy(error))) throw error
+      if (tries === TRIES_MAX || !(hasStatus(error, 409) || isBusy(error))) throw error
       if (isBusy(error)) await sleep(BUSY_MS, null, { ref: false })
     }
   }
@@ -105,9 +99,7 @@ export async function clusterKey(api: Requests, file: string): Promise<string> {
       immutable: true,
       data: { key: btoa(kept ?? randomBytes(32).toString('hex')) },
     }
-    await api.request('POST', secretPath('kube-system'), made).catch((error: unknown) => {
-      if (!isConflict(error)) throw error
-    })
+    await nullOnStatus(409, api.request('POST', secretPath('kube-system'), made))
     secret = secretSchema.parse(await read())
   }
   const key = atob(secret.data.key)

@@ -1,6 +1,7 @@
 /** The pods behind Services, as their EndpointSlices have them. */
 import * as z from 'zod'
-import { listObjects, metadataSchema, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
+import { listObjects, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
+import { listOf, metadataSchema } from '../kubernetes/schemas.ts'
 
 const SLICES = '/apis/discovery.k8s.io/v1'
 
@@ -12,19 +13,13 @@ const endpointSchema = z.looseObject({
 })
 type Endpoint = z.infer<typeof endpointSchema>
 
-const sliceSchema = z.object({
-  metadata: metadataSchema.extend({ labels: z.record(z.string(), z.string()).default({}) }),
-  endpoints: z
-    .array(endpointSchema)
-    .nullish()
-    .transform((all) => all ?? []),
-})
+const sliceSchema = z.object({ metadata: metadataSchema, endpoints: listOf(endpointSchema) })
 type Slice = z.infer<typeof sliceSchema>
 
 export function readSlices(api: Requests): Promise<Slice[]> {
   // People's own slices, and those of other controllers, are theirs.
-  const managed = encodeURIComponent('endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io')
-  return listObjects(api, `${SLICES}/endpointslices?labelSelector=${managed}`, sliceSchema)
+  const labelSelector = 'endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io'
+  return listObjects(api, `${SLICES}/endpointslices`, sliceSchema, { labelSelector })
 }
 
 /** With `publishNotReadyAddresses` an endpoint stays ready, but is no longer serving. */

@@ -6,39 +6,25 @@
  * all pods there as not ready, also a database that is reachable again; and one that ran on would mark none, also
  * where muster did not get that far.
  */
-import * as z from 'zod'
 import { LOST } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'
-import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
-
-const nodeSchema = z.object({
-  metadata: metadataSchema,
-  spec: z
-    .object({ taints: z.array(z.looseObject({ key: z.string(), value: z.string().optional() })).default([]) })
-    .prefault({}),
-})
-export type TaintedNode = z.infer<typeof nodeSchema>
-
-export const readNode = (api: Requests, name: string): Promise<TaintedNode | null> =>
-  readObject(api, nodePath(name), nodeSchema)
+import { listObjects, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.ts'
 
 const NO_LEASE = 'none'
 
-async function leaseOf(api: Requests, { metadata }: TaintedNode): Promise<string> {
+async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<string> {
   const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(metadata.name)}`
-  return (
-    (await readObject(api, path, z.object({ metadata: metadataSchema })))?.metadata.resourceVersion ??
-    NO_LEASE
-  )
+  return (await readObject(api, path, leaseSchema))?.metadata.resourceVersion ?? NO_LEASE
 }
 
-const lostAt = ({ spec }: TaintedNode): string | undefined =>
+const lostAt = ({ spec }: NodeObject): string | undefined =>
   spec.taints.find(({ key }) => key === LOST)?.value
 
-export const hasReportedSince = async (api: Requests, node: TaintedNode): Promise<boolean> =>
+export const hasReportedSince = async (api: Requests, node: NodeObject): Promise<boolean> =>
   lostAt(node) !== undefined && lostAt(node) !== (await leaseOf(api, node))
 
-export async function taintAsLost(api: Requests, node: TaintedNode): Promise<void> {
+export async function taintAsLost(api: Requests, node: NodeObject): Promise<void> {
   const lease = await leaseOf(api, node)
   if (lostAt(node) !== lease) await setTaint(api, node, lease)
 }
@@ -46,11 +32,7 @@ export async function taintAsLost(api: Requests, node: TaintedNode): Promise<voi
 /** @returns the names of the Nodes that keep their taint */
 export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
   const still: string[] = []
-  for (const node of await listObjects(
-    api,
-    `/api/v1/nodes?labelSelector=${encodeURIComponent(LOST)}`,
-    nodeSchema,
-  )) {
+  for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, { labelSelector: LOST })) {
     const { name } = node.metadata
     const isBack = isAlive(name) && (lostAt(node) === NO_LEASE || lostAt(node) !== (await leaseOf(api, node)))
     if (isBack) await setTaint(api, node, null)
@@ -59,7 +41,7 @@ export async function untaintReturned(api: Requests, isAlive: (name: string) => 
   return still
 }
 
-async function setTaint(api: Requests, node: TaintedNode, value: string | null): Promise<void> {
+async function setTaint(api: Requests, node: NodeObject, value: string | null): Promise<void> {
   const others = node.spec.taints.filter(({ key }) => key !== LOST)
   await patchObject(api, nodePath(node.metadata.name), node, {
     metadata: { labels: { [LOST]: value === null ? null : 'true' } },

@@ -8,15 +8,23 @@
  * The last pods of a Service stay in it. No other could take their requests, and only the kubelet would put them
  * back, which after a cable fault of 12 s may take a minute.
  */
-
-import * as z from 'zod'
 import type { LostMachine } from '../../../core/plan/orders.ts'
-import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { nodePath } from '../kubernetes/api.ts'
+import { patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
+import {
+  conditionOf,
+  leaseSchema,
+  type NodeObject,
+  nodeSchema,
+  type Pod,
+  podSchema,
+} from '../kubernetes/schemas.ts'
 import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
-import { hasReportedSince, readNode, type TaintedNode, taintAsLost } from './lost-taint.ts'
-import { type LostPod, mayMove, podSchema, UNREACHABLE } from './movable-pods.ts'
-import { deletePod, podPath, replacePod } from './released-pods.ts'
+import { hasReportedSince, taintAsLost } from './lost-taint.ts'
+import { mayMove, UNREACHABLE } from './movable-pods.ts'
+import { replacePod } from './released-pods.ts'
 import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -28,7 +36,7 @@ export async function giveUp(
   isAgain: boolean,
   readVolumes: ReadReplicatedVolumes = async () => [],
 ): Promise<void> {
-  const node = await readNode(api, machine.name)
+  const node = await readObject(api, nodePath(machine.name), nodeSchema)
   // A controller of k0s may have no Node.
   if (node === null) return await freeLeases(api, machine)
   if (isAgain && (await hasReportedSince(api, node))) return
@@ -44,19 +52,18 @@ async function all(steps: readonly Promise<unknown>[]): Promise<void> {
 
 async function emptyNode(
   api: Requests,
-  node: TaintedNode,
+  node: NodeObject,
   tainting: Promise<void>,
   readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const { name } = node.metadata
   const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE)
-  const own = encodeURIComponent(`spec.nodeName=${name}`)
   const [pods, slices] = await Promise.all([
-    listObjects(api, `/api/v1/pods?fieldSelector=${own}`, podSchema),
+    listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readSlices(api),
   ])
   const last = lastPodsOn(name, slices)
-  const isLast = ({ metadata }: LostPod): boolean => last.has(metadata.uid)
+  const isLast = ({ metadata }: Pod): boolean => last.has(metadata.uid)
   const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => retire(api, pod)))
   // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
   await all([
@@ -77,31 +84,26 @@ const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
  * An operator asks a pod that is only not ready, and CloudNativePG's waited 30 s for that answer. So one that says so is
  * deleted first. Its object stays until the kubelet has ended it, so nothing starts on its data meanwhile.
  */
-async function retire(api: Requests, pod: LostPod): Promise<void> {
+async function retire(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
   if (annotations[ENDS_WHEN_LOST] !== 'true' || deletionTimestamp != null) return await markNotReady(api, pod)
-  await deletePod(api, pod)
-  const ending = await readObject(api, podPath(pod), podSchema)
+  await deletePod(api, pod.metadata)
+  const ending = await readObject(api, podPath(pod.metadata), podSchema)
   if (ending?.metadata.uid === pod.metadata.uid) await markNotReady(api, ending)
 }
 
-async function markNotReady(api: Requests, pod: LostPod): Promise<void> {
-  const ready = pod.status.conditions.find(({ type, status }) => type === 'Ready' && status === 'True')
+async function markNotReady(api: Requests, pod: Pod): Promise<void> {
+  const ready = conditionOf(pod.status.conditions, 'Ready', 'True')
   if (ready === undefined) return
   const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`
   const conditions = pod.status.conditions.map((one) =>
     one === ready ? { ...one, status: 'False', message: MESSAGE, lastTransitionTime } : one,
   )
-  await patchObject(api, `${podPath(pod)}/status`, pod, { status: { conditions } })
+  await patchObject(api, `${podPath(pod.metadata)}/status`, pod, { status: { conditions } })
 }
 
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
 const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
-
-const leaseSchema = z.object({
-  metadata: metadataSchema,
-  spec: z.object({ holderIdentity: z.string().nullish() }).prefault({}),
-})
 
 /**
  * Another server takes a lease without a holder at its next try. A holder that lives would end its whole k3s, so

@@ -8,60 +8,50 @@
  * All that is needed for the second step is written on the pod, so any server can take it.
  */
 import * as z from 'zod'
-import { listObjects, patchObject, pathOf, type Requests, readObject } from '../kubernetes/objects.ts'
+import { patchObject, pathOf, type Requests, readObject } from '../kubernetes/objects.ts'
+import { deletePod, listPods, podPath } from '../kubernetes/pods.ts'
+import type { Pod } from '../kubernetes/schemas.ts'
 import { lastPodsOn, readSlices } from './endpoints.ts'
-import { type LostPod, podSchema } from './movable-pods.ts'
 
 const TEMPLATE = 'pod-template-hash'
 /** As a label it keeps the template's hash, and as an annotation the ReplicaSet's name. */
 const RELEASED = 'muster.dev/released'
 
-export const podPath = ({ metadata }: LostPod): string => pathOf('/api/v1', 'pods', metadata)
-
-export const deletePod = (api: Requests, pod: LostPod): Promise<unknown> =>
-  api.request('DELETE', podPath(pod), { preconditions: { uid: pod.metadata.uid } })
-
 /** Has the pod's controller start another one. */
-export async function replacePod(api: Requests, pod: LostPod, isLast: boolean): Promise<void> {
-  const { labels, ownerReferences } = pod.metadata
+export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
+  const { labels } = pod.metadata
   if (RELEASED in labels) return
-  if (!isLast || !(TEMPLATE in labels)) return void (await deletePod(api, pod))
-  const owner = ownerReferences.find(({ controller }) => controller === true)?.name
-  await patchObject(api, podPath(pod), pod, {
+  if (!isLast || !(TEMPLATE in labels)) return await deletePod(api, pod.metadata)
+  await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
       labels: { [TEMPLATE]: null, [RELEASED]: labels[TEMPLATE] },
-      annotations: { [RELEASED]: owner },
+      annotations: { [RELEASED]: pod.controller?.name },
     },
   })
 }
 
 /** @returns how many pods still wait */
 export async function settleReleased(api: Requests, isBack: (node: string) => boolean): Promise<number> {
-  const found = await listObjects(
-    api,
-    `/api/v1/pods?labelSelector=${encodeURIComponent(RELEASED)}`,
-    podSchema,
-  )
-  const pods = found.filter(({ metadata }) => metadata.deletionTimestamp == null)
+  const pods = (await listPods(api, { labelSelector: RELEASED })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
   const slices = await readSlices(api)
   const nodes = new Set(pods.map(({ spec }) => spec.nodeName))
   const last = new Set([...nodes].flatMap((node) => [...lastPodsOn(node, slices)]))
   let waiting = 0
   for (const pod of pods) {
-    if (!last.has(pod.metadata.uid)) await deletePod(api, pod)
+    if (!last.has(pod.metadata.uid)) await deletePod(api, pod.metadata)
     else if (isBack(pod.spec.nodeName)) await giveBack(api, pod)
     else waiting += 1
   }
   return waiting
 }
 
-async function giveBack(api: Requests, pod: LostPod): Promise<void> {
+async function giveBack(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
   const owner = pathOf('/apis/apps/v1', 'replicasets', { namespace, name: annotations[RELEASED] ?? '' })
   // Nobody else would delete the pod of an app that was removed meanwhile.
-  if ((await readObject(api, owner, z.unknown())) === null) return void (await deletePod(api, pod))
-  await patchObject(api, podPath(pod), pod, {
+  if ((await readObject(api, owner, z.unknown())) === null) return await deletePod(api, pod.metadata)
+  await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
       labels: { [TEMPLATE]: labels[RELEASED], [RELEASED]: null },
       annotations: { [RELEASED]: null },

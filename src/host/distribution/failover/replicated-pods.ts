@@ -5,14 +5,15 @@
  */
 
 import type { Requests } from '../kubernetes/objects.ts'
+import { claimsOf, deletePod } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
-import { claimsOf, type LostPod, mayMoveWithClaims } from './movable-pods.ts'
-import { podPath } from './released-pods.ts'
+import type { Pod } from '../kubernetes/schemas.ts'
+import { mayMoveWithClaims } from './movable-pods.ts'
 
 export async function moveReplicatedPods(
   api: Requests,
   machine: string,
-  pods: readonly LostPod[],
+  pods: readonly Pod[],
   readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const candidates = pods.filter((pod) => claimsOf(pod).length > 0 && mayMoveWithClaims(pod))
@@ -21,8 +22,5 @@ export async function moveReplicatedPods(
   const claims = new Set(elsewhere.map(({ claim }) => claim))
   // With 0 the pod would be gone before Longhorn has seen it.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
-    await api.request('DELETE', podPath(pod), {
-      gracePeriodSeconds: 1,
-      preconditions: { uid: pod.metadata.uid },
-    })
+    await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

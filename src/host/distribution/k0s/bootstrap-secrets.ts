@@ -6,10 +6,14 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { type KubernetesApi, KubernetesApiError, secretPath } from '../kubernetes/api.ts'
+import { nullOnStatus } from '../kubernetes/api-error.ts'
+import { listObjects } from '../kubernetes/objects.ts'
 import { notInvited } from '../kubernetes/problems/kubernetes-problems.ts'
-import { BOOTSTRAP_LABEL, type BootstrapSecret, bootstrapSecret, bootstrapToken } from './tokens.ts'
+import { metadataSchema, stringMap } from '../kubernetes/schemas.ts'
+import { BOOTSTRAP_LABEL, bootstrapSecret, bootstrapToken } from './tokens.ts'
 
 const NAMESPACE = 'kube-system'
+const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
@@ -20,13 +24,15 @@ export async function ensureBootstrapSecrets(order: KubernetesOrder, api: Kubern
     bootstrapSecret('agent', bootstrapToken('agent', agentSecret, made)),
   ]
   try {
-    const path = `${secretPath(NAMESPACE)}?labelSelector=${encodeURIComponent(BOOTSTRAP_LABEL)}`
-    const all = listSchema.parse(JSON.parse(await api.request('GET', path))).items
+    const options = { labelSelector: BOOTSTRAP_LABEL, isRequired: true }
+    const all = await listObjects(api, secretPath(NAMESPACE), secretSchema, options)
     const there = all.filter(({ metadata }) => BOOTSTRAP_LABEL in metadata.labels)
     for (const invitation of wanted) {
       const found = there.find(({ metadata }) => metadata.name === invitation.metadata.name)
-      if (found === undefined || !isDeepStrictEqual(found.data, invitation.data))
-        await put(api, invitation, found)
+      // HTTP 409 means that another server has just created the Secret.
+      if (found === undefined) await nullOnStatus(409, api.request('POST', secretPath(NAMESPACE), invitation))
+      else if (!isDeepStrictEqual(found.data, invitation.data))
+        await api.request('PUT', secretPath(NAMESPACE, invitation.metadata.name), invitation)
     }
     const names = wanted.map(({ metadata }) => metadata.name)
     for (const { metadata } of there) {
@@ -37,23 +43,3 @@ export async function ensureBootstrapSecrets(order: KubernetesOrder, api: Kubern
     throw error
   }
 }
-
-async function put(api: KubernetesApi, invitation: BootstrapSecret, found: Found | undefined): Promise<void> {
-  if (found !== undefined) {
-    await api.request('PUT', secretPath(NAMESPACE, invitation.metadata.name), invitation)
-    return
-  }
-  try {
-    await api.request('POST', secretPath(NAMESPACE), invitation)
-  } catch (error) {
-    // Another server was faster.
-    if (!(error instanceof KubernetesApiError && error.status === 409)) throw error
-  }
-}
-
-const foundSchema = z.object({
-  metadata: z.object({ name: z.string(), labels: z.record(z.string(), z.string()).default({}) }),
-  data: z.record(z.string(), z.string()).default({}),
-})
-type Found = z.infer<typeof foundSchema>
-const listSchema = z.object({ items: z.array(foundSchema) })

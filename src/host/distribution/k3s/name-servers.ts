@@ -32,9 +32,8 @@ export class PodNameServers {
   async follow(node: string, api: Pick<KubernetesApi, 'pods' | 'evict'> | null): Promise<void> {
     await this.#correctFile()
     if (!this.#isDnsStale || api === null) return
-    for (const pod of await api.pods(node)) {
-      const isDns =
-        pod.namespace === 'kube-system' && pod.name.startsWith('coredns-') && pod.controller !== null
+    for (const { metadata: pod, controller } of await api.pods(node)) {
+      const isDns = pod.namespace === 'kube-system' && pod.name.startsWith('coredns-') && controller !== null
       if (isDns && (await api.evict(pod)) !== null) return
     }
     this.#isDnsStale = false

@@ -5,31 +5,16 @@ import { Agent, get } from 'node:https'
 import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { Taint } from '../../../core/kubernetes/tolerations.ts'
 import { textLines } from '../../base/files/text-lines.ts'
 import { REQUEST_MS } from '../timing.ts'
+import { KubernetesApiError, nullOnStatus } from './api-error.ts'
 import { type HttpsRequest, type HttpsResponse, sendRequest } from './https-request.ts'
-import { type Pod, podListSchema } from './nodes/pods.ts'
+import { listObjects, parseResponse, readObject } from './objects.ts'
+import { evictPod, listPods, type PodReference } from './pods.ts'
+import { conditionOf, nodeSchema, type Pod } from './schemas.ts'
 
-export class KubernetesApiError extends Error {
-  override readonly name = 'KubernetesApiError'
-  readonly code:
-    | 'MUSTER_E_KUBERNETES_UNREACHABLE'
-    | 'MUSTER_E_KUBERNETES_REFUSED'
-    | 'MUSTER_E_KUBERNETES_MALFORMED'
-  /** Null unless refused. */
-  readonly status: number | null
-
-  constructor(
-    code: KubernetesApiError['code'],
-    message: string,
-    status: number | null,
-    options?: ErrorOptions,
-  ) {
-    super(message, options)
-    this.code = code
-    this.status = status
-  }
-}
+export { KubernetesApiError }
 
 export interface ClientCredentials {
   readonly ca: string
@@ -48,11 +33,7 @@ export interface KubernetesNode {
   readonly labels: Readonly<Record<string, string>>
   readonly annotations: Readonly<Record<string, string>>
   readonly addresses: readonly { readonly type: string; readonly address: string }[]
-  readonly taints: readonly {
-    readonly key: string
-    readonly value?: string | undefined
-    readonly effect: string
-  }[]
+  readonly taints: readonly Taint[]
 }
 
 /** Methods throw KubernetesApiError. */
@@ -67,7 +48,7 @@ export interface KubernetesApi {
   /** A kubelet may list only its own pods. */
   pods(node: string): Promise<Pod[]>
   /** @returns why it stays, such as its disruption budget; null where it is leaving or gone */
-  evict(pod: Pick<Pod, 'namespace' | 'name' | 'uid'>): Promise<string | null>
+  evict(pod: PodReference): Promise<string | null>
   deleteNode(name: string): Promise<boolean>
   delete(path: string): Promise<boolean>
   /**
@@ -91,19 +72,8 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
     if (answer.status >= 200 && answer.status < 300) return answer.text
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', refusalOf(answer), answer.status)
   }
-  const missingAs = async <T, U>(call: Promise<T>, otherwise: U): Promise<T | U> => {
-    try {
-      return await call
-    } catch (error) {
-      if (error instanceof KubernetesApiError && error.status === 404) return otherwise
-      throw error
-    }
-  }
-  const remove = (path: string): Promise<boolean> =>
-    missingAs(
-      request('DELETE', path).then(() => true),
-      false,
-    )
+  const remove = async (path: string): Promise<boolean> =>
+    (await nullOnStatus(404, request('DELETE', path))) !== null
   return {
     request,
     async isHealthy(path, user) {
@@ -115,39 +85,14 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
         throw error
       }
     },
-    version: async () => parse(versionSchema, await request('GET', '/version')).gitVersion,
-    nodes: async () => parse(nodeListSchema, await request('GET', '/api/v1/nodes')).items,
-    node: (name) =>
-      missingAs(
-        request('GET', nodePath(name)).then((text) => parse(nodeSchema, text)),
-        null,
-      ),
+    version: async () => parseResponse(versionSchema, await request('GET', '/version')).gitVersion,
+    nodes: () => listObjects({ request }, '/api/v1/nodes', nodeSummarySchema, { isRequired: true }),
+    node: (name) => readObject({ request }, nodePath(name), nodeSummarySchema),
     async patchNode(name, patch) {
       await request('PATCH', nodePath(name), patch)
     },
-    pods: async (node) => {
-      const own = encodeURIComponent(`spec.nodeName=${node}`)
-      return parse(podListSchema, await request('GET', `/api/v1/pods?fieldSelector=${own}`)).items
-    },
-    async evict({ namespace, name, uid }) {
-      const path = `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}/eviction`
-      // Not a newer pod of the same name.
-      const deleteOptions = { preconditions: { uid } }
-      const metadata = { name, namespace }
-      const evictBy = (apiVersion: string): Promise<string> =>
-        request('POST', path, { apiVersion, kind: 'Eviction', metadata, deleteOptions })
-      try {
-        // Kubernetes 1.22 introduced policy/v1.
-        await evictBy('policy/v1').catch((error: unknown) => {
-          if (error instanceof KubernetesApiError && error.status === 400) return evictBy('policy/v1beta1')
-          throw error
-        })
-        return null
-      } catch (error) {
-        if (!(error instanceof KubernetesApiError) || error.status === null) throw error
-        return error.status === 404 || error.status === 409 ? null : error.message
-      }
-    },
+    pods: (node) => listPods({ request }, { fieldSelector: `spec.nodeName=${node}`, isRequired: true }),
+    evict: (pod) => evictPod({ request }, pod),
     deleteNode: (name) => remove(nodePath(name)),
     delete: remove,
     watch: (path, resourceVersion, signal) =>
@@ -213,7 +158,7 @@ async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGene
   try {
     const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
     if (incoming.statusCode !== 200) return
-    for await (const line of pipe(incoming, bounded, textLines)) yield parse(watchEventSchema, line)
+    for await (const line of pipe(incoming, bounded, textLines)) yield parseResponse(watchEventSchema, line)
   } catch {
     // Every fault has the same cure as the regular end.
   } finally {
@@ -230,21 +175,6 @@ async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
   }
 }
 
-function parse<T>(schema: z.ZodType<T>, text: string): T {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch (error) {
-    throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', 'the answer is not JSON', null, {
-      cause: error,
-    })
-  }
-  const parsed = schema.safeParse(value)
-  if (!parsed.success)
-    throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', z.prettifyError(parsed.error), null)
-  return parsed.data
-}
-
 function refusalOf({ status, text }: HttpsResponse): string {
   try {
     return refusalSchema.parse(JSON.parse(text)).message.slice(0, 300)
@@ -256,49 +186,20 @@ function refusalOf({ status, text }: HttpsResponse): string {
 const refusalSchema = z.object({ message: z.string() })
 const versionSchema = z.object({ gitVersion: z.string().max(64) })
 
-const nodeSchema = z
-  .object({
-    metadata: z.object({
-      name: z.string().max(253),
-      resourceVersion: z.string().max(64).optional(),
-      finalizers: z.array(z.string()).default([]),
-      labels: z.record(z.string(), z.string()).default({}),
-      annotations: z.record(z.string(), z.string()).default({}),
-    }),
-    spec: z
-      .object({
-        taints: z
-          .array(z.object({ key: z.string(), value: z.string().optional(), effect: z.string() }))
-          .default([]),
-        unschedulable: z.boolean().default(false),
-      })
-      .default({ taints: [], unschedulable: false }),
-    status: z
-      .object({
-        conditions: z.array(z.object({ type: z.string(), status: z.string() })).default([]),
-        addresses: z.array(z.object({ type: z.string(), address: z.string() })).default([]),
-        nodeInfo: z.object({ kubeletVersion: z.string().max(64) }).optional(),
-      })
-      .default({ conditions: [], addresses: [] }),
-  })
-  .transform(({ metadata, spec, status }): KubernetesNode => {
-    const holds = (type: string): boolean =>
-      status.conditions.some((condition) => condition.type === type && condition.status === 'True')
-    return {
-      name: metadata.name,
-      ready: holds('Ready'),
-      isServer: ['control-plane', 'master'].some(
-        (role) => `node-role.kubernetes.io/${role}` in metadata.labels,
-      ),
-      version: status.nodeInfo?.kubeletVersion ?? null,
-      resourceVersion: metadata.resourceVersion ?? null,
-      isCordoned: spec.unschedulable,
-      finalizers: metadata.finalizers,
-      labels: metadata.labels,
-      annotations: metadata.annotations,
-      addresses: status.addresses,
-      taints: spec.taints,
-    }
-  })
-
-const nodeListSchema = z.object({ items: z.array(nodeSchema).max(10_000) })
+const nodeSummarySchema = nodeSchema.transform(
+  ({ metadata, spec, status }): KubernetesNode => ({
+    name: metadata.name,
+    ready: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+    isServer: ['control-plane', 'master'].some(
+      (role) => `node-role.kubernetes.io/${role}` in metadata.labels,
+    ),
+    version: status.nodeInfo?.kubeletVersion ?? null,
+    resourceVersion: metadata.resourceVersion || null,
+    isCordoned: spec.unschedulable,
+    finalizers: metadata.finalizers,
+    labels: metadata.labels,
+    annotations: metadata.annotations,
+    addresses: status.addresses,
+    taints: spec.taints,
+  }),
+)

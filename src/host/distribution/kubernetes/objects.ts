@@ -1,31 +1,68 @@
-/** Reads and changes single objects of Kubernetes, whose fields the caller's schema names. */
+/** Reads, lists and patches Kubernetes objects of any kind. The caller's schema selects the fields. */
 import * as z from 'zod'
-import { type KubernetesApi, KubernetesApiError } from './api.ts'
+import { jsonOrNull } from '../../base/files/json.ts'
+import { KubernetesApiError, nullOnStatus } from './api-error.ts'
+import type { Metadata } from './schemas.ts'
 
-export type Requests = Pick<KubernetesApi, 'request'>
+export interface Requests {
+  request(method: string, path: string, body?: object | null): Promise<string>
+}
+export type ObjectName = Pick<Metadata, 'namespace' | 'name'>
 
-export const metadataSchema = z.object({
-  name: z.string(),
-  namespace: z.string().default(''),
-  resourceVersion: z.string(),
-  annotations: z.record(z.string(), z.string()).default({}),
-})
-export interface KubernetesObject {
-  readonly metadata: z.infer<typeof metadataSchema>
+export function parseResponse<T>(schema: z.ZodType<T>, body: string): T {
+  const value = jsonOrNull(body)
+  const parsed = value === null ? null : schema.safeParse(value)
+  if (parsed?.success) return parsed.data
+  const message = parsed === null ? 'the answer is not JSON' : z.prettifyError(parsed.error)
+  throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', message, null)
 }
 
-/** Null if it does not exist, or its kind does not. */
+/** Returns null if the object does not exist, or the API server does not serve its kind. */
 export async function readObject<T>(api: Requests, path: string, schema: z.ZodType<T>): Promise<T | null> {
-  try {
-    return schema.parse(JSON.parse(await api.request('GET', path)))
-  } catch (error) {
-    if (error instanceof KubernetesApiError && error.status === 404) return null
-    throw error
-  }
+  const body = await nullOnStatus(404, api.request('GET', path))
+  return body === null ? null : parseResponse(schema, body)
 }
 
-export async function listObjects<T>(api: Requests, path: string, item: z.ZodType<T>): Promise<T[]> {
-  return (await readObject(api, path, z.object({ items: z.array(item) })))?.items ?? []
+export interface ListOptions {
+  readonly labelSelector?: string
+  readonly fieldSelector?: string
+  /** Makes HTTP 404 an error. By default, a kind that the API server does not serve yields an empty list. */
+  readonly isRequired?: boolean
+}
+
+/** A page of this size has a few megabytes, so parsing it does not delay the daemon's heartbeats. */
+const PAGE_ITEMS = 250
+/** Enough pages for 150,000 pods, the most that Kubernetes supports. */
+const PAGES_MAX = 600
+
+/** Lists all objects of a collection, page by page. `path` must not have a query string. */
+export async function listObjects<T>(
+  api: Requests,
+  path: string,
+  item: z.ZodType<T>,
+  { isRequired = false, ...selectors }: ListOptions = {},
+): Promise<T[]> {
+  const schema = z
+    .object({
+      metadata: z.object({ continue: z.string().nullish() }).nullish(),
+      items: z.array(item).nullish(),
+    })
+    .refine(
+      ({ metadata, items }) => metadata !== undefined || items !== undefined,
+      'the answer is not a list',
+    )
+  const items: T[] = []
+  const query = new URLSearchParams({ ...selectors, limit: String(PAGE_ITEMS) })
+  for (let pages = 0; pages < PAGES_MAX; pages++) {
+    const url = `${path}${path.includes('?') ? '&' : '?'}${query}`
+    const page = isRequired
+      ? parseResponse(schema, await api.request('GET', url))
+      : await readObject(api, url, schema)
+    for (const each of page?.items ?? []) items.push(each)
+    if (!page?.metadata?.continue) return items
+    query.set('continue', page.metadata.continue)
+  }
+  throw new Error(`${path} has more than ${PAGES_MAX * PAGE_ITEMS} objects`)
 }
 
 /**
@@ -35,7 +72,7 @@ export async function listObjects<T>(api: Requests, path: string, item: z.ZodTyp
 export async function patchObject(
   api: Requests,
   path: string,
-  { metadata: { resourceVersion } }: KubernetesObject,
+  { metadata: { resourceVersion } }: { readonly metadata: Pick<Metadata, 'resourceVersion'> },
   { metadata, ...patch }: { readonly metadata?: object } & Readonly<Record<string, unknown>>,
 ): Promise<unknown> {
   return JSON.parse(
@@ -44,8 +81,5 @@ export async function patchObject(
 }
 
 /** @param group such as `/api/v1` */
-export const pathOf = (
-  group: string,
-  plural: string,
-  { namespace, name }: Pick<KubernetesObject['metadata'], 'namespace' | 'name'>,
-): string => `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`
+export const pathOf = (group: string, plural: string, { namespace, name }: ObjectName): string =>
+  `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`

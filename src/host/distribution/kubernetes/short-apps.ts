@@ -3,30 +3,29 @@
 import * as z from 'zod'
 import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
-import { type KubernetesObject, listObjects, metadataSchema, type Requests } from './objects.ts'
+import { listObjects, type Requests } from './objects.ts'
 import type { ReadReplicatedVolumes } from './replicated-volumes.ts'
+import { metadataSchema, section } from './schemas.ts'
 
 const count = z.number().optional()
 const workloadSchema = z.object({
   metadata: metadataSchema,
-  spec: z.object({ replicas: count }).prefault({}),
-  status: z
-    .object({
-      observedGeneration: count,
-      readyReplicas: count,
-      numberReady: count,
-      desiredNumberScheduled: count,
-    })
-    .prefault({}),
+  spec: section({ replicas: count }),
+  status: section({
+    observedGeneration: count,
+    readyReplicas: count,
+    numberReady: count,
+    desiredNumberScheduled: count,
+  }),
 })
 
 const budgetSchema = z.object({
   metadata: metadataSchema,
-  status: z.object({ currentHealthy: count, desiredHealthy: count, expectedPods: count }).prefault({}),
+  status: section({ currentHealthy: count, desiredHealthy: count, expectedPods: count }),
 })
 
 /** An operator's pods, such as a database's, have no workload above them. Only their disruption budget counts them. */
-async function shortBudgets(api: Requests): Promise<KubernetesObject[]> {
+async function shortBudgets(api: Requests): Promise<z.infer<typeof budgetSchema>[]> {
   const budgets = await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema)
   return budgets.filter(
     ({ status: { currentHealthy = 0, desiredHealthy = 0, expectedPods = 0 } }) =>

@@ -3,7 +3,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { PodNameServers } from '../../../../src/host/distribution/k3s/name-servers.ts'
-import type { Pod } from '../../../../src/host/distribution/kubernetes/nodes/pods.ts'
+import type { PodReference } from '../../../../src/host/distribution/kubernetes/pods.ts'
+import { type Pod, podSchema } from '../../../../src/host/distribution/kubernetes/schemas.ts'
 
 const GOOGLE = 'nameserver 8.8.8.8\n'
 const OF_PODS = 'agent/etc/resolv.conf'
@@ -20,18 +21,13 @@ function put(path: string, text: string): void {
 }
 const ofPods = (): string => readFileSync(join(root, OF_PODS), 'utf8').replace(/^#.*\n/gm, '')
 
-const pod = (name: string): Pod => ({
-  namespace: 'kube-system',
-  name,
-  uid: name,
-  isLeaving: false,
-  isOver: false,
-  isMirror: false,
-  controller: 'ReplicaSet',
-})
+const pod = (name: string): Pod =>
+  podSchema.parse({
+    metadata: { namespace: 'kube-system', name, ownerReferences: [{ kind: 'ReplicaSet', controller: true }] },
+  })
 const api = {
   pods: async () => [pod('coredns-1'), pod('traefik-1')],
-  async evict({ name }: Pod) {
+  async evict({ name }: PodReference) {
     evicted.push(name)
     return null
   },

@@ -11,7 +11,8 @@ import type { WriteLog } from '../../../base/log/log.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../node-drainer.ts'
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode } from '../api.ts'
 import type { Distro } from '../distro.ts'
-import { mustLeave, type Pod } from './pods.ts'
+import { isDrainable } from '../pods.ts'
+import type { Pod } from '../schemas.ts'
 
 export const CORDONED = 'muster.dev/cordoned'
 
@@ -141,20 +142,21 @@ async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOption
 }
 
 async function ask(api: KubernetesApi, node: string, refusals: Map<string, string>): Promise<readonly Pod[]> {
-  const left = (await api.pods(node)).filter(mustLeave)
+  const left = (await api.pods(node)).filter(isDrainable)
   refusals.clear()
   for (const pod of left) {
-    if (pod.isLeaving) continue
-    const refusal = await api.evict(pod)
-    if (refusal !== null) refusals.set(pod.uid, refusal)
+    if (pod.isTerminating) continue
+    const refusal = await api.evict(pod.metadata)
+    if (refusal !== null) refusals.set(pod.metadata.uid, refusal)
   }
   return left
 }
 
 function stays(left: readonly Pod[], refusals: ReadonlyMap<string, string>, timeoutMs: number): DrainError {
-  const names = left.slice(0, SHOWN).map(({ namespace, name }) => `${namespace}/${name}`)
+  const names = left.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
   const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
-  const why = left.flatMap(({ uid }) => refusals.get(uid) ?? [])[0] ?? 'they need more time to terminate'
+  const why =
+    left.flatMap((pod) => refusals.get(pod.metadata.uid) ?? [])[0] ?? 'they need more time to terminate'
   return new PodsRemainError(
     `${names.join(', ')}${more} did not leave within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
     'run replicas on other machines, correct their PodDisruptionBudget, or give them more time with os.drain_timeout',

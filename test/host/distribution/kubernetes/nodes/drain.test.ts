@@ -10,23 +10,21 @@ import {
   type DrainOptions,
   nodeDrainer,
 } from '../../../../../src/host/distribution/kubernetes/nodes/drain.ts'
-import {
-  mustLeave,
-  type Pod,
-  podListSchema,
-} from '../../../../../src/host/distribution/kubernetes/nodes/pods.ts'
+import { isDrainable, type PodReference } from '../../../../../src/host/distribution/kubernetes/pods.ts'
+import { type Pod, podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
 import { DrainError, type NodeDrainer } from '../../../../../src/host/distribution/node-drainer.ts'
 
 const signal = new AbortController().signal
 
 const pod = (name: string, changes: Partial<Pod> = {}): Pod => ({
-  namespace: 'default',
-  name,
-  uid: name,
-  isLeaving: false,
-  isOver: false,
-  isMirror: false,
-  controller: 'ReplicaSet',
+  ...podSchema.parse({
+    metadata: {
+      namespace: 'default',
+      name,
+      uid: name,
+      ownerReferences: [{ kind: 'ReplicaSet', controller: true }],
+    },
+  }),
   ...changes,
 })
 
@@ -90,17 +88,19 @@ class Cluster {
       },
       pods: async () => {
         const now = this.pods
-        this.pods = now.filter(({ isLeaving }) => !isLeaving)
+        this.pods = now.filter(({ isTerminating }) => !isTerminating)
         return now
       },
-      evict: async ({ name }: Pod) => {
+      evict: async ({ name }: PodReference) => {
         const left = this.kept.get(name) ?? 0
         if (left > 0) {
           this.kept.set(name, left - 1)
           return 'it would violate the budget'
         }
         this.calls.push(`evict ${name}`)
-        this.pods = this.pods.map((each) => (each.name === name ? { ...each, isLeaving: true } : each))
+        this.pods = this.pods.map((each) =>
+          each.metadata.name === name ? { ...each, isTerminating: true } : each,
+        )
         return null
       },
       close: () => {
@@ -126,7 +126,11 @@ const drainer = (changes: Partial<DrainOptions> = {}): NodeDrainer =>
 
 describe('a Node that is emptied', () => {
   test('is cordoned first, and waits until its pods are gone', async () => {
-    cluster.pods = [pod('web'), pod('log', { controller: 'DaemonSet' }), pod('alone', { controller: null })]
+    cluster.pods = [
+      pod('web'),
+      pod('log', { controller: { kind: 'DaemonSet', name: 'log' } }),
+      pod('alone', { controller: null }),
+    ]
     expect(await drainer().drain(signal)).toBe(true)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
     await drainer().uncordon()
@@ -136,7 +140,7 @@ describe('a Node that is emptied', () => {
   })
 
   test('asks again for whom a budget keeps, and who leaves already is not asked', async () => {
-    cluster.pods = [pod('web'), pod('old', { isLeaving: true })]
+    cluster.pods = [pod('web'), pod('old', { isTerminating: true })]
     cluster.kept.set('web', 3)
     await drainer().drain(signal)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
@@ -144,7 +148,7 @@ describe('a Node that is emptied', () => {
 
   test('names who does not leave in time, and why', async () => {
     cluster.pods = [pod('a'), pod('b'), pod('c'), pod('d'), pod('e')]
-    for (const { name } of cluster.pods) cluster.kept.set(name, Number.POSITIVE_INFINITY)
+    for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
     const emptied = drainer({ timeoutMs: 5 }).drain(signal)
     await expect(emptied).rejects.toThrow(DrainError)
     await expect(emptied).rejects.toThrow(/default\/d and 1 more did not leave .*violate the budget/)
@@ -239,24 +243,15 @@ describe('which pods go', () => {
   test('are those that a controller makes again elsewhere, whatever the document leaves out', () => {
     fc.assert(
       fc.property(fc.array(document), (items) => {
-        const pods = podListSchema.parse({ items, kind: 'PodList' }).items
+        const pods = podSchema.array().parse(items)
         for (const [i, each] of pods.entries()) {
           const { metadata, status } = items[i] ?? { metadata: { name: '' } }
           const owner = metadata.ownerReferences?.find(({ controller }) => controller === true)
           const isMirror = 'kubernetes.io/config.mirror' in (metadata.annotations ?? {})
           const isOver = status?.phase === 'Succeeded' || status?.phase === 'Failed'
           const goes = owner !== undefined && owner.kind !== 'DaemonSet' && !isMirror && !isOver
-          expect(mustLeave(each)).toBe(goes)
+          expect(isDrainable(each)).toBe(goes)
         }
-      }),
-    )
-  })
-
-  test('of anything else is no answer, and never a guess', () => {
-    fc.assert(
-      fc.property(fc.anything(), (value) => {
-        const parsed = podListSchema.safeParse(value)
-        if (parsed.success) expect(Array.isArray(parsed.data.items)).toBe(true)
       }),
     )
   })

@@ -1,0 +1,63 @@
+/** Lists, evicts and deletes pods. All code that removes a pod goes through this module. */
+import { hasStatus, KubernetesApiError, nullOnStatus } from './api-error.ts'
+import { type ListOptions, listObjects, type ObjectName, pathOf, type Requests } from './objects.ts'
+import { type Pod, podSchema } from './schemas.ts'
+
+export type PodReference = ObjectName & { readonly uid: string }
+
+export const podPath = (pod: ObjectName): string => pathOf('/api/v1', 'pods', pod)
+
+type PodListOptions = ListOptions & { readonly namespace?: string }
+
+/** Lists pods and converts each page as it arrives, so that a large list keeps only the results in memory. */
+export function mapPods<T>(api: Requests, options: PodListOptions, convert: (pod: Pod) => T): Promise<T[]> {
+  const { namespace, ...rest } = options
+  const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`
+  return listObjects(api, `/api/v1${scope}/pods`, podSchema.transform(convert), rest)
+}
+
+export const listPods = (api: Requests, options: PodListOptions): Promise<Pod[]> =>
+  mapPods(api, options, (pod) => pod)
+
+/** Returns the pod's PersistentVolumeClaims as `namespace/name`. */
+export const claimsOf = ({ metadata, spec }: Pod): string[] =>
+  spec.volumes.flatMap(({ persistentVolumeClaim: claim }) =>
+    claim ? `${metadata.namespace}/${claim.claimName}` : [],
+  )
+
+/**
+ * Whether a drain evicts the pod. A DaemonSet's pod would be recreated at once, a static pod belongs to the kubelet, and
+ * a pod without a controller would be lost. Static pods and pods without a controller restart after the reboot.
+ */
+export const isDrainable = ({ metadata, isFinished, controller }: Pod): boolean =>
+  !(MIRROR in metadata.annotations) && !isFinished && controller !== null && controller.kind !== 'DaemonSet'
+const MIRROR = 'kubernetes.io/config.mirror'
+
+/** Evicts a pod. Returns the reason for a refusal, such as a disruption budget, or null if it is evicted or gone. */
+export async function evictPod(
+  api: Requests,
+  { namespace, name, uid }: PodReference,
+): Promise<string | null> {
+  // The precondition protects a newer pod with the same name.
+  const body = { kind: 'Eviction', metadata: { name, namespace }, deleteOptions: { preconditions: { uid } } }
+  const post = (apiVersion: string): Promise<string> =>
+    api.request('POST', `${podPath(body.metadata)}/eviction`, { apiVersion, ...body })
+  try {
+    // Kubernetes before 1.22 rejects policy/v1.
+    if ((await nullOnStatus(400, post('policy/v1'))) === null) await post('policy/v1beta1')
+    return null
+  } catch (error) {
+    if (!(error instanceof KubernetesApiError) || error.status === null) throw error
+    return hasStatus(error, 404, 409) ? null : error.message
+  }
+}
+
+/** Deletes a pod if it exists, ignoring disruption budgets. Without `anyUid`, a newer pod of that name is an error. */
+export async function deletePod(
+  api: Requests,
+  pod: PodReference,
+  { anyUid = false, ...options }: { readonly anyUid?: boolean; readonly gracePeriodSeconds?: number } = {},
+): Promise<void> {
+  const body = anyUid ? options : { ...options, preconditions: { uid: pod.uid } }
+  await nullOnStatus(404, api.request('DELETE', podPath(pod), body))
+}

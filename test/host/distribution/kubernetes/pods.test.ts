@@ -1,0 +1,77 @@
+import { expect, it, vi } from 'vitest'
+import { KubernetesApiError } from '../../../../src/host/distribution/kubernetes/api.ts'
+import type { Requests } from '../../../../src/host/distribution/kubernetes/objects.ts'
+import { deletePod, evictPod, listPods, mapPods } from '../../../../src/host/distribution/kubernetes/pods.ts'
+import { nodeSchema, podSchema } from '../../../../src/host/distribution/kubernetes/schemas.ts'
+
+const POD = { namespace: 'shop', name: 'web', uid: 'u1' }
+const PATH = '/api/v1/namespaces/shop/pods/web'
+
+/** A fake API that returns the responses in order. A number is an HTTP error status. */
+const responding = (...responses: (object | string | number)[]) => ({
+  request: vi.fn<Requests['request']>(async () => {
+    const next = responses.shift() ?? {}
+    if (typeof next === 'number') throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'refused', next)
+    return typeof next === 'string' ? next : JSON.stringify(next)
+  }),
+})
+
+it('a list continues past an empty page, and keeps its selector', async () => {
+  const api = responding({ metadata: { continue: 'next' }, items: null }, { items: [{ metadata: POD }] })
+  const options = { namespace: 'shop', labelSelector: 'app=web', isRequired: true }
+  expect(await mapPods(api, options, (pod) => pod.metadata.name)).toEqual(['web'])
+  expect(api.request).toHaveBeenLastCalledWith(
+    'GET',
+    '/api/v1/namespaces/shop/pods?labelSelector=app%3Dweb&limit=250&continue=next',
+  )
+})
+
+it('HTTP 404 is an empty list, unless the list is required', async () => {
+  expect(await listPods(responding(404), {})).toEqual([])
+  await expect(listPods(responding(404), { isRequired: true })).rejects.toMatchObject({ status: 404 })
+})
+
+it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
+  '%s is not mistaken for an empty list',
+  async (body) => {
+    await expect(listPods(responding(body), {})).rejects.toMatchObject({
+      code: 'MUSTER_E_KUBERNETES_MALFORMED',
+    })
+  },
+)
+
+it('conditions and taints are parsed unchanged, so that a patch can write them back', () => {
+  const conditions = [{ type: 'Ready', status: 'True', observedGeneration: 2 }]
+  const taints = [{ key: 'gpu', effect: 'NoExecute', timeAdded: '2026-01-02T03:00:00Z' }]
+  expect(podSchema.parse({ metadata: POD, status: { conditions } }).status.conditions).toEqual(conditions)
+  expect(nodeSchema.parse({ metadata: POD, spec: { taints } }).spec.taints).toEqual(taints)
+})
+
+it.each([
+  [404, null],
+  [409, null],
+  [429, 'refused'],
+])('an eviction that gets HTTP %i returns %s', async (status, reason) => {
+  expect(await evictPod(responding(status), POD)).toBe(reason)
+})
+
+it('an eviction falls back to policy/v1beta1', async () => {
+  const api = responding(400)
+  expect(await evictPod(api, POD)).toBeNull()
+  expect(api.request.mock.lastCall).toMatchObject([
+    'POST',
+    `${PATH}/eviction`,
+    { apiVersion: 'policy/v1beta1', deleteOptions: { preconditions: { uid: 'u1' } } },
+  ])
+})
+
+it('a deletion has a UID precondition by default, and accepts that the pod is gone', async () => {
+  const api = responding(404)
+  await deletePod(api, POD)
+  await deletePod(api, POD, { anyUid: true, gracePeriodSeconds: 0 })
+  expect(api.request.mock.calls).toEqual([
+    ['DELETE', PATH, { preconditions: { uid: 'u1' } }],
+    ['DELETE', PATH, { gracePeriodSeconds: 0 }],
+  ])
+  await expect(deletePod(responding(409), POD)).rejects.toMatchObject({ status: 409 })
+})
