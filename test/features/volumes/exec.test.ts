@@ -1,0 +1,72 @@
+import { once } from 'node:events'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { expect, it, onTestFinished } from 'vitest'
+import { type WebSocket, WebSocketServer } from 'ws'
+import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
+import { execInContainer } from '../../../src/features/volumes/kubernetes/exec.ts'
+
+const authority = await createAuthority('exec')
+const { crt, key } = await sign(authority, {
+  commonName: 'test',
+  hosts: ['127.0.0.1'],
+  uses: ['server', 'client'],
+})
+
+/** Runs a command against a fake API server that requires a client certificate, and has only the pod shop/db. */
+async function exec(
+  serve: (socket: WebSocket, url: string) => void,
+  { name = 'db', signal = new AbortController().signal } = {},
+): Promise<void> {
+  const server = createServer({ ca: authority.crt, cert: crt, key, requestCert: true }).listen(0, '127.0.0.1')
+  // The server closes only after the client has disconnected.
+  onTestFinished(async () => void (await once(server.close(), 'close')))
+  const sockets = new WebSocketServer({ server, path: '/api/v1/namespaces/shop/pods/db/exec' })
+  sockets.on('connection', (socket, { url = '' }) => serve(socket, url))
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  const cluster = { server: `https://127.0.0.1:${port}`, 'certificate-authority-data': btoa(authority.crt) }
+  const user = { 'client-certificate-data': btoa(crt), 'client-key-data': btoa(key) }
+  const kubeconfig = JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
+  await execInContainer(kubeconfig, { namespace: 'shop', name, container: 'main' }, 'dump && true', signal)
+}
+
+const result = (status: string, message = ''): Buffer =>
+  Buffer.from(`\x03${JSON.stringify({ status, message })}`)
+
+it('runs the command with sh, ignores its output, and reads a fragmented result', async () => {
+  let request: string[] = []
+  await exec((socket, url) => {
+    request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]
+    socket.send(Buffer.from([3]))
+    socket.send(Buffer.alloc(70_000, 2))
+    socket.send(result('Success').subarray(0, 5), { fin: false })
+    socket.send(result('Success').subarray(5))
+    socket.close()
+  })
+  expect(request).toEqual(['v4.channel.k8s.io', 'sh', '-c', 'dump && true'])
+})
+
+it('reports the exit code, but not the command', async () => {
+  const failure = result('Failure', 'error executing command [dump --password=x], exit code 3')
+  await expect(exec((socket) => socket.send(failure))).rejects.toThrow(/in db: exit code 3$/)
+})
+
+it('fails if the connection closes without a result', async () => {
+  await expect(exec((socket) => socket.close())).rejects.toThrow('the connection')
+})
+
+it('reports the HTTP status of a rejected request', async () => {
+  await expect(exec(() => undefined, { name: 'other' })).rejects.toThrow('status 400')
+})
+
+it('rejects an oversized message', async () => {
+  await expect(exec((socket) => socket.send(Buffer.alloc(1024 ** 2 + 1)))).rejects.toThrow('payload size')
+})
+
+it('disconnects when it is aborted, before or after the handshake', async () => {
+  const controller = new AbortController()
+  const { signal } = controller
+  await expect(exec(() => controller.abort(), { signal })).rejects.toThrow('aborted')
+  await expect(exec(() => undefined, { signal })).rejects.toThrow('aborted')
+})
