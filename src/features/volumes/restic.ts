@@ -15,8 +15,7 @@ export interface Repository {
 }
 
 export async function requireRestic(pace: Pace): Promise<void> {
-  const [version, minor = '14'] =
-    /^restic 0\.(\d+)/.exec(String(await runTool('restic', ['version'], pace))) ?? []
+  const [version, minor = '14'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
   if (Number(minor) < 14) throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later there')
 }
 
@@ -33,13 +32,8 @@ async function restic(
     // Each thread has buffers of its own, and niceness counts only within a cgroup.
     ...(pace.isUrgent ? {} : { GOMAXPROCS: '1' }),
   }
-  const run = async (words: readonly string[]): Promise<string> =>
-    String(
-      await runTool('restic', ['--no-cache', '--quiet', ...(repository.args ?? []), ...words], {
-        ...pace,
-        env,
-      }),
-    )
+  const run = (words: readonly string[]): Promise<string> =>
+    runTool('restic', ['--no-cache', '--quiet', ...(repository.args ?? []), ...words], { ...pace, env })
   try {
     return await run(args)
   } catch (error) {

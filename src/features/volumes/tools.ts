@@ -1,5 +1,6 @@
 /** Runs restic, cp and find. None outlives the daemon, so the next daemon is alone with what they worked on. */
-import { execa } from 'execa'
+
+import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
 import { VolumeError } from './errors.ts'
 
 export interface Pace {
@@ -8,10 +9,7 @@ export interface Pace {
   readonly isUrgent: boolean
 }
 
-interface ToolOptions extends Pace {
-  readonly cwd?: string | undefined
-  readonly env?: Readonly<Record<string, string | undefined>>
-  readonly input?: Uint8Array
+interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
   /** A file that was deleted while the tool ran is no failure. */
   readonly isLive?: boolean
 }
@@ -22,41 +20,28 @@ const VANISHED =
 /** How each tool exits when it has done all that it could. */
 const PARTLY: Readonly<Record<string, number>> = { restic: 3, cp: 1, find: 1, du: 1, xargs: 123 }
 
-/**
- * @returns its output as bytes, because the names of files need not be UTF-8
- * @throws the reason of the signal, or what the tool said
- */
-export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<Buffer> {
-  const { signal, isUrgent, cwd = '/', env, input = new Uint8Array(), isLive } = options
+/** Returns the tool's standard output. Throws the signal's reason, or an error with the tool's standard error. */
+export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {
+  const { signal, isUrgent, cwd = '/', env, isLive } = options
   signal.throwIfAborted()
-  const result = await execa(
-    'setpriv',
-    ['--pdeathsig', 'KILL', ...(isUrgent ? [] : YIELDING), tool, ...args],
-    {
-      cwd,
-      input,
-      env: { PATH: process.env.PATH, LC_ALL: 'C', TZ: 'UTC', ...env },
-      extendEnv: false,
-      encoding: 'buffer',
-      reject: false,
-      cancelSignal: signal,
-      // Only with this one does restic 0.14 remove its lock.
-      killSignal: 'SIGINT',
-    },
-  )
+  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : YIELDING), tool, ...args]
+  const result = await runProgram('setpriv', command, {
+    ...options,
+    cwd,
+    env: { PATH: process.env.PATH, LC_ALL: 'C', TZ: 'UTC', ...env },
+    isEnvWhole: true,
+    // restic 0.14 removes its lock only on SIGINT.
+    killSignal: 'SIGINT',
+  })
   signal.throwIfAborted()
-  const lines = Buffer.from(result.stderr ?? [])
-    .toString()
-    .split('\n')
-  const serious = lines.filter((line) => line.trim() !== '' && !(isLive && VANISHED.test(line)))
-  const isDone = !result.failed || (isLive && result.exitCode === PARTLY[tool] && serious.length === 0)
-  if (isDone) return Buffer.from(result.stdout)
+  const serious = result.stderr.split('\n').filter((line) => line.trim() && !(isLive && VANISHED.test(line)))
+  if (result.ok || (isLive && result.exitCode === PARTLY[tool] && serious.length === 0)) return result.stdout
   if (result.exitCode === 127)
     throw new VolumeError(
       `${tool} is not installed`,
       'install restic, GNU coreutils, findutils and util-linux there, as by `apt-get install restic`',
     )
-  throw new Error(`${tool} failed: ${serious.slice(0, 4).join('; ').slice(0, 600) || result.shortMessage}`)
+  throw new Error(`${tool} failed: ${(serious.slice(0, 4).join('; ') || result.why).slice(0, 600)}`)
 }
 
 /** In a process of its own, since Node would keep the daemon's few threads for files busy. */

@@ -12,11 +12,14 @@ export interface RunProgramOptions {
   /** The program gets only `env`, because this process's own variables may hold a secret. */
   readonly isEnvWhole?: boolean
   /** Standard input, as text or a stream. Without it the program reads nothing. */
-  readonly input?: string | Readable | undefined
+  readonly input?: string | Uint8Array | Readable | undefined
+  readonly cwd?: string
+  /** How standard output is decoded. `latin1` preserves every byte, for file names that are not UTF-8. */
+  readonly encoding?: 'utf8' | 'latin1'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
   /** What ends the program at the timeout or the signal. SIGKILL follows SIGTERM after five seconds. */
-  readonly killSignal?: 'SIGTERM' | 'SIGKILL'
+  readonly killSignal?: 'SIGINT' | 'SIGTERM' | 'SIGKILL'
   /** Also kills the program's children, such as the commands of a shell pipeline. */
   readonly killDescendants?: boolean
 }
@@ -44,6 +47,8 @@ export async function runProgram(
     env = {},
     isEnvWhole = false,
     input,
+    cwd,
+    encoding = 'utf8',
     timeoutMs = 0,
     signal,
     killSignal = 'SIGTERM',
@@ -57,10 +62,12 @@ export async function runProgram(
     timeout: timeoutMs,
     killSignal,
     killDescendants,
+    encoding,
+    ...(cwd !== undefined && { cwd }),
     ...(signal && { cancelSignal: signal }),
     ...(input === undefined ? { stdin: 'ignore' as const } : { input }),
   })
-  const [stdout, stderr] = [result.stdout ?? '', result.stderr ?? '']
+  const [stdout, stderr] = [result.stdout ?? '', Buffer.from(result.stderr ?? '', encoding).toString()]
   return {
     ok: !result.failed,
     exitCode: result.exitCode ?? null,

@@ -42,3 +42,9 @@ it('a program can be kept from the variables of this process', async () => {
   expect((await runProgram('/usr/bin/env', [], { env })).stdout).toContain('PATH=')
   expect((await runProgram('/usr/bin/env', [], { env, isEnvWhole: true })).stdout).toBe('OWN=1')
 })
+
+it('latin1 preserves the bytes of standard output, while standard error stays UTF-8', async () => {
+  const options = { cwd: '/', input: Uint8Array.of(0xff, 0), encoding: 'latin1' } as const
+  const { stdout, stderr } = await runProgram('sh', ['-c', 'pwd; cat; echo é >&2'], options)
+  expect([stdout, stderr]).toEqual(['/\n\xff\0', 'é'])
+})

@@ -24,9 +24,8 @@ const ENTRIES_AT_ONCE = 10_000
 
 export async function readTree(directory: string, pace: Pace): Promise<Tree> {
   const args = ['.', '-xdev', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
-  const fields = (await runTool('find', args, { ...pace, cwd: directory, isLive: true }))
-    .toString('latin1')
-    .split('\0')
+  const output = await runTool('find', args, { ...pace, cwd: directory, isLive: true, encoding: 'latin1' })
+  const fields = output.split('\0')
   if (fields.length > 2 * ENTRIES_MAX) throw new Misfit(`it has more than ${ENTRIES_MAX} files`)
   const tree = new Map<string, Entry>()
   for (let at = 0; at + 1 < fields.length; at += 2) {

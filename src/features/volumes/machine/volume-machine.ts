@@ -121,10 +121,7 @@ export class Holder {
             pausedMs: 0,
             misfit: null,
           } as const)
-    const bytes = Number.parseInt(
-      String(await runTool('du', ['-sbx', source], { ...pace, isLive: true })),
-      10,
-    )
+    const bytes = Number.parseInt(await runTool('du', ['-sbx', source], { ...pace, isLive: true }), 10)
     // restic goes by time stamps, which miss writes through memory. The mirror has none, and a move must lose none.
     const distrustsTimes = method.kind === 'stopped'
     await saveDirectory(
