@@ -40,7 +40,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it needs the real containerd: test/k3s/app-images.test.ts': ['muster app apply --image'],
   'it needs a laptop and an image: test/cli/upgrade-file.test.ts': ['muster --cluster shop-12 upgrade'],
   'it needs a rollout of an image: test/lab/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
-  'test/lab/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 act '],
+  'test/lab/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 run '],
   'it erases a machine: test/boot/reset.test.ts, test/lab/laptop.slow.test.ts': [
     'muster node reset',
     'muster --cluster shop-12 node reset',

@@ -69,7 +69,7 @@ export const COMMANDS = {
   remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig'),
   onAllClusters: command(REMOTE, 'for shop in'),
   approve: command(RECOVERY, 'muster node approve NAME --server'),
-  startMuster: command(BACKUPS, 'systemctl start muster'),
+  startMuster: command(RECOVERY, 'systemctl start muster'),
   replace: command(RECOVERY, 'muster node replace OLD NEW'),
   promote: command(TUTORIAL, 'muster node promote'),
   demote: command(TUTORIAL, 'muster node demote'),
