@@ -56,7 +56,7 @@ export function makeToken(
     throw new TokenError(
       'expect',
       `expect is ${expect}, but must be from 1 to ${EXPECT_MAX}`,
-      'say how many machines there are on the first day',
+      'give the number of machines that initially form the cluster',
     )
   }
   if (!NAME_PATTERN.test(network)) {

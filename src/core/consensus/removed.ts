@@ -40,7 +40,7 @@ function blockedAs(state: NodeState, left: DepartedMember): Blocked {
       hint: `if that was a mistake, ${rejoinHint(state)}, and approve the new node on a server`,
     }
   }
-  const why = left.why === 'dead' ? ': it was silent for too long, and its place was taken' : who
+  const why = left.why === 'dead' ? ': it was unreachable for too long, and was replaced' : who
   const reset = `${rejoinHint(state)}: the machine joins again as a new node, and gets its old name back once the others have finished removing the old node`
   return {
     code: 'node.removed',

@@ -153,7 +153,7 @@ function lockText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis
   const rest = plan.voters.filter((id) => id !== act.node)
   const unreachable = rest.filter((id) => !isAlive(state, id, now))
   if (isMajorityOf(rest.length - unreachable.length, rest.length)) return `leave ${where}`
-  return `leave ${where}, which need it as long as these are silent: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
+  return `leave ${where}, which need it for a quorum while these are unreachable: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
 }
 
 export function waitingForDistribution(

@@ -38,7 +38,7 @@ export function leavingBlock(state: NodeState): Blocked | null {
   const names = missing.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
   return {
     code: 'era.leaving',
-    message: `this server has confirmed a new era, and waits for ${names.join(', ')}`,
+    message: `this server has confirmed a new cluster generation, and waits for ${names.join(', ')}`,
     hint: `run \`muster recover\` on ${names.join(' and on ')}; if a server there is lost for good too, run it here again`,
   }
 }

@@ -40,12 +40,12 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
     {
       code: 'era.conflict',
       severity: 'error',
-      message: `this cluster was recovered more than once, and has two eras: this one is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
+      message: `this cluster was recovered more than once, and has two generations: this one is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
       hint: isDropped(state, begun)
-        ? 'both keep running, but the other one goes on without this server: after `muster reset` here, this machine can join it as a new node'
+        ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
         : begun === undefined
-          ? 'both keep running; choose one. `muster recover` moves a machine from a replaced era to the new one; after `muster reset`, any machine can join as a new node'
-          : 'the other one replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
+          ? 'both keep running; choose one. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
+          : 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
     },
   ]
 }

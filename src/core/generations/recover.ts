@@ -261,7 +261,7 @@ function propose(
   const root = rootOf(crypto, start)
   if (root === null)
     return {
-      message: 'no new era can begin from this plan',
+      message: 'no new cluster generation can begin from this plan',
       hint: 'rotate the token, or start a new cluster',
     }
   const era: ClusterGeneration = { start, operator: null, confirmations: [] }
@@ -310,7 +310,7 @@ function recoverError(
   }
   if (state.durable.eras.length >= GENERATIONS_MAX)
     return {
-      message: `this cluster has already had ${GENERATIONS_MAX} new eras, which is the maximum`,
+      message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
       hint: 'start a new cluster: `muster reset` on all machines',
     }
   // Refuse if another server reports a newer plan, because it would not enter a generation based on an older one. The
@@ -444,7 +444,7 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
     .map((node) => nameOf(said.start.base.plan, node))
   return yes(
-    `this server has left its era, and waits for ${names.join(', ')}`,
+    `this server has confirmed the recovery, and waits for ${names.join(', ')}`,
     `run \`muster recover\` on ${names.join(' and on ')}`,
   )
 }
@@ -463,8 +463,8 @@ function begin(step: Step, era: ClusterGeneration, root: GenerationRoot): Comman
   log(step, 'warn', 'era.begun', { era: root.id })
   const isIn = memberOf(root.first.plan, state.id) !== undefined
   const message = isIn
-    ? `the era ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
-    : `the era ${root.id.slice(0, 12)} has begun, but this node is not a member of it`
+    ? `cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
+    : `cluster generation ${root.id.slice(0, 12)} has begun, but this node is not a member of it`
   return yes(message, isIn ? 'see `muster status`' : 'run `muster reset` here to let it join as a new node')
 }
 

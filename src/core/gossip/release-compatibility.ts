@@ -65,7 +65,7 @@ export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
         code: isOlder ? 'release.too-old' : 'release.too-new',
         severity: 'error',
         message: `muster on ${joinNames(names)} is too ${isOlder ? 'old' : 'new'} to work with this release`,
-        hint: `update muster ${where}; until then everything keeps running, but the two releases decide nothing together`,
+        hint: `update muster ${where}; until then everything keeps running, but the two releases cannot agree on cluster changes`,
       },
     ]
   }

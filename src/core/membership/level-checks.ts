@@ -61,7 +61,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   })
   if (older.length === 0) return null
   return no(
-    `the previous image of ${namesOf(older)} is not known to have a muster for format level ${levelOf(plan)}, without which a machine drops out`,
-    'build the previous system with the present muster, and give it to `muster upgrade`; if one of these machines is silent, bring it back first',
+    `the previous image of ${namesOf(older)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
+    'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )
 }

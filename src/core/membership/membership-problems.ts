@@ -140,7 +140,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [
     problem(
       'act.long',
-      `act ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has taken ${minutes} minutes, and everything else waits for it`,
+      `disruption lock ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has been held for ${minutes} minutes, and everything else waits for it`,
       `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster lock break ${act.attempt}\``,
     ),
   ]
@@ -152,7 +152,7 @@ function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostPr
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     if (ageMs < HOLDER_SILENT_MS || isAlive(state, node, now)) return []
     const name = nameOf(plan, node)
-    const message = `${name} has had its turn to reboot for ${Math.floor(ageMs / 60_000)} minutes and is silent: other upgrades and changes of Kubernetes’ settings wait for it`
+    const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`
     return [problem('act.ghost', message, breakLockHint(name, attempt))]
   })
 }
@@ -171,7 +171,7 @@ const unreachableHolder = (
 ): HostProblem =>
   problem(
     'act.ghost',
-    `${holder} has held act ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is silent: everything else waits for it`,
+    `${holder} has held disruption lock ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: everything else waits for it`,
     breakLockHint(holder, attempt),
   )
 

@@ -105,7 +105,9 @@ export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): Shutdow
   if (record.phase === 'returning') return now < record.until ? record : { ...record, phase: 'over' }
   if (now < record.until + OVERDUE_MS) return record
   const why =
-    record.stage === 'off' ? 'it was told to, and kept running' : 'it stood still until it was too late'
+    record.stage === 'off'
+      ? 'it kept running after the power-off call'
+      : 'it was frozen until it was too late'
   return stayingOn(record, why, now)
 }
 

@@ -144,7 +144,9 @@ describe('a survey', () => {
       ...durable,
       eras: Array.from({ length: GENERATIONS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
     }
-    expect(why()).toBe(`this cluster has already had ${GENERATIONS_MAX} new eras, which is the maximum`)
+    expect(why()).toBe(
+      `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
+    )
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(why()).toContain('runs with this node’s identity')
   })

@@ -57,7 +57,7 @@ test('the hold lasts until ten minutes after the next start, and no later boot b
 
 test.each([
   ['off', 'kept running'],
-  ['apps', 'stood still'],
+  ['apps', 'was frozen'],
 ] as const)('a machine that is overdue in the stage %s stays on, and says that it %s', (stage, why) => {
   const record = { ...GOING, stage }
   expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
