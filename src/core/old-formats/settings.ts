@@ -68,7 +68,7 @@ const isHeartbeatWord = (word: string): boolean => word.startsWith(HEARTBEAT_WOR
 export const settingsAt = (level: number, settings: ClusterSettings): ClusterSettings =>
   upToLevel(level, 'settings', level > FIRST_LEVEL ? settings : toOldSettings(settings))
 
-/** Applies the level 15 encodings. Other settings keep their field, as does `failoverAfterMs` if `env` is full. */
+/** Applies the level 15 encodings. `failoverAfterMs` keeps its own field if the k3s settings have no room for it. */
 export function toOldSettings({ readers, ...settings }: ClusterSettings): ClusterSettings {
   const operators = writtenKeys({ ...settings, readers })
   const { failoverAfterMs, ...others } = settings
