@@ -34,7 +34,7 @@ export function commandsIn(page: string, markdown = read(page)): DocCommand[] {
   const outside = markdown.replace(BLOCK, (block) => block.replace(/./g, ' '))
   const inText = [...outside.matchAll(SPAN)].flatMap(({ 1: span = '', 2: others = '', index }) => {
     const first = span.replace(/\s+/g, ' ')
-    const isTable = outside[outside.lastIndexOf('\n', index) + 1] === '|'
+    const isTable = /^ *\|/.test(outside.slice(outside.lastIndexOf('\n', index) + 1, index))
     if (isTable && !/^(sudo )?muster /.test(first)) return []
     const group = GROUP.exec(first)?.[0] ?? ''
     const siblings = (others.match(/[a-z]+/g) ?? []).map((verb) => `${group}${verb}`)

@@ -75,6 +75,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   ],
 
   // No test runs these.
+  'no test has SOPS or age': ['mkdir -p ~/.config/sops', 'sops '],
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',
   ],

@@ -63,7 +63,7 @@ export const COMMANDS = {
   support: command(TROUBLESHOOTING, 'muster support'),
   history: command(WATCHING, 'muster history'),
   newKey: command(REMOTE, 'muster operator new ~'),
-  addContext: command(REMOTE, 'muster context add'),
+  addContext: command(REMOTE, 'muster context add shop-12'),
   sites: command(REMOTE, 'muster sites'),
   useContext: command(REMOTE, 'muster context use shop-12'),
   remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig'),
