@@ -1,4 +1,4 @@
-/** The CIDRs of pods and services; empty without Kubernetes. */
+/** Determines the cluster's pod and service CIDRs. Both lists are empty in a cluster without Kubernetes. */
 import { type ClusterSettings, isKubernetes } from '../../core/base/settings.ts'
 import { K0S_CIDRS } from './k0s/cidrs.ts'
 import { k3sCidrs } from './k3s/cidrs.ts'

@@ -1,4 +1,4 @@
-/** Whether muster may use this server's own Kubernetes API now, and with which credentials. */
+/** Checks whether this server's Kubernetes API is usable, and connects to it as the administrator. */
 
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -10,29 +10,29 @@ import { type ClientCredentials, connectKubernetes, type KubernetesApi } from '.
 export interface LocalControlPlane {
   distribution(): { readonly kind: DistributionKind; readonly index: number } | null
   status(): StatusDocument
-  /** The administrator's. Throws where there is none. */
+  /** Returns the administrator's kubeconfig. Throws if this machine has no kubeconfig. */
   kubeconfig(): Promise<string>
 }
 
 export const runsControlPlane = (own: LocalControlPlane): boolean => serving(own) !== null
 
-/** Two servers may both say yes for a moment. */
+/** Whether this machine is a healthy Kubernetes server and muster's leader. Two servers may briefly both qualify. */
 export function leadsControlPlane(own: LocalControlPlane): boolean {
   const seen = serving(own)
   return seen !== null && seen.cluster.leader === seen.self.id
 }
 
-/** Null on all but healthy servers. Returns the status, which is expensive to build. */
+/** Returns the status document (which is expensive to build) if this is a healthy Kubernetes server, or else null. */
 function serving({ distribution: planned, status }: LocalControlPlane): StatusDocument | null {
   if (!isKubernetes(planned()?.kind ?? 'none')) return null
   const seen = status()
   const { self, distribution, problems } = seen
-  // A full datastore still answers what is read.
+  // A datastore that has exceeded its quota still serves reads.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }
 
-/** As the administrator, with a connection of its own. */
+/** Calls `use` with a new administrator connection to the local API server, and closes the connection afterwards. */
 export async function withOwnApi<T>(
   { kubeconfig }: Pick<LocalControlPlane, 'kubeconfig'>,
   use: (api: KubernetesApi) => Promise<T>,

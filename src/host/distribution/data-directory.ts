@@ -1,4 +1,4 @@
-/** Moves and copies data directories, atomically and durably. Nothing is ever deleted. */
+/** Moves and copies datastore directories atomically and durably. Old data is kept, never deleted. */
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { cp, lstat, readdir, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -18,7 +18,7 @@ export async function moveAside(directory: string, epoch: number): Promise<strin
   return aside
 }
 
-/** @returns where the old data is; null for none */
+/** Replaces the directory with the contents that `make` writes. Returns the old data's new path, if there was any. */
 export async function replaceData(
   directory: string,
   epoch: number,
@@ -35,10 +35,10 @@ export async function replaceData(
   return aside
 }
 
-/** Stays free beside a copy: etcd allocates its log in files of 64 MiB. */
+/** Disk space that must remain free after a copy, because etcd allocates its write-ahead log in 64 MiB files. */
 const SPARE_BYTES = 192 * 2 ** 20
 
-/** @returns the copy; null where it existed */
+/** Makes a safety copy of the directory. Returns the copy's path, or null if the copy already exists. */
 export async function copyAside(directory: string, name: string): Promise<string | null> {
   const aside = `${directory}.aside-${name}`
   if (existsSync(aside)) return null
@@ -49,7 +49,7 @@ export async function copyAside(directory: string, name: string): Promise<string
     await cp(directory, part, { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE })
     await syncTree(part)
   } catch (error) {
-    // Another program may have filled the disk meanwhile, and the datastore needs the space.
+    // Remove the partial copy: the disk may be full, and the datastore needs the space.
     await rm(part, { recursive: true, force: true }).catch(() => undefined)
     throw error
   }
@@ -90,10 +90,7 @@ export async function restoreCopy(directory: string, name: string): Promise<void
 export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
   `before-${epoch}-${genesis.slice(0, 12)}`
 
-/**
- * Reverts restores that were cut off. Finished ones have set the marker to their epoch, and their copies
- * stay.
- */
+/** Rolls back interrupted restores. A completed restore has updated the marker's epoch, and is not rolled back. */
 export async function undoRestore(directory: string, found: Marker | null, wanted: Marker): Promise<void> {
   const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis
   if (isOther) return
@@ -110,7 +107,7 @@ export function asideOf(directory: string): string[] {
     .map((name) => join(parent, name))
 }
 
-/** An unreadable directory counts as somebody's data. */
+/** The placeholder entry for an unreadable directory, so that the directory is not mistaken for an empty one. */
 export const UNREADABLE = '(unreadable)'
 
 export function namesIn(path: string): string[] {

@@ -1,4 +1,4 @@
-/** Problems of the datastore on this machine, each with cause and cure. */
+/** Defines the problems that the local datastore can report, each with a message and a hint. */
 
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
@@ -8,7 +8,7 @@ import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'
 
-/** Ends this attempt; the status shows `problem`. */
+/** An error that aborts the current reconcile pass. Its `problem` appears in `muster status`. */
 export class DatastoreError extends Error {
   readonly code = 'MUSTER_E_DATASTORE'
   readonly problem: HostProblem
@@ -33,7 +33,7 @@ export interface ServerAndPeers {
   readonly members: readonly { readonly name: string }[]
 }
 
-/** Null without another server to copy from. */
+/** Returns instructions for rejoining the datastore, or null if there is no other server to copy the data from. */
 export const howToRejoin = ({ self: { name }, members: [other] }: ServerAndPeers): string | null =>
   other === undefined
     ? null
@@ -91,7 +91,7 @@ export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPe
     `muster joins and changes nothing; if the other servers are right, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
-/** Debian's package starts an etcd of its own, which would take the ports. */
+/** The hint disables Debian's etcd service, which would otherwise occupy etcd's ports. */
 export const noEtcd = (binary: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
@@ -169,7 +169,7 @@ export const noSpace = (what: string): DatastoreError =>
 const MAKE_ROOM =
   'make room with etcdctl (`apt install etcd-client`), as docs/troubleshooting.md says under “A full datastore”'
 
-/** At its start k3s defragments its member, and disarms that member's alarm. k0s and etcd do neither. */
+/** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   code: 'datastore.no-space',
   severity: 'error',
@@ -180,7 +180,7 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
       : MAKE_ROOM,
 })
 
-/** After an error, the kernel makes a disk read-only until a reboot checks it. */
+/** Reports failed writes. After an I/O error, the kernel keeps a file system read-only until a reboot checks it. */
 export const unwritable = (output: string): DatastoreError =>
   failure(
     'datastore.directory-unusable',

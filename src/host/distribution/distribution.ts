@@ -1,6 +1,6 @@
 /**
- * Runs what the plan orders, whatever this machine's file says: k3s, k0s, etcd or nothing. With kind `none`
- * the program ends, and its data stays.
+ * Runs the distribution that the plan specifies (k3s, k0s, etcd or none), regardless of the local configuration file.
+ * With kind `none`, the running program is stopped and its data is kept.
  */
 import { resolve } from 'node:path'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
@@ -25,51 +25,51 @@ import { DatastoreReconciler } from './reconciler/reconciler.ts'
 import { serviceManager } from './service/service.ts'
 import { KUBERNETES_POLL_FAST_MS, POLL_FAST_MS } from './timing.ts'
 
-/** Reconciles this machine with the latest order in the background. */
+/** Reconciles the local k3s, k0s or etcd with the latest order (the desired state) in the background. */
 export interface Distribution {
   apply(order: DistributionOrder): void
-  /** At first only what the disk says. */
+  /** Returns the distribution's observed state. Before the first poll, it reflects only the data on disk. */
   facts(): DistributionFacts
-  /** @param address `lan`, `mesh`, `vip`, or a name or address that reaches a server */
+  /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
   kubeconfig(address: string): Promise<string>
   save(directory: string): Promise<DatastoreSnapshot>
-  /** @throws DatastoreError where it could not be restored here */
+  /** Throws a DatastoreError if the backup cannot be restored on this machine. */
   checkBackup(backup: OpenedBackup): Promise<void>
-  /** @returns null without a matching version here */
+  /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
   offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
-  /** Which k3s this machine has, for one that has none. */
+  /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
   holding(request: HoldingRequest): Promise<Holding>
   readonly drainer: NodeDrainer
-  /** @param keep the program runs on, and the next daemon adopts it */
+  /** Stops reconciling. With `keep`, k3s, k0s or etcd keeps running, and the next daemon adopts the process. */
   stop(keep?: boolean): Promise<void>
 }
 
 export interface DistributionOptions {
-  /** Whose data to look for before the first order. */
+  /** The distribution whose data is looked for on disk until the first order arrives. */
   readonly expected?: DistributionKind
-  /** For etcd. */
+  /** The state directory for standalone etcd. */
   readonly directory: string
-  /** A tmpfs for keys, such as /run/muster. Must not change. */
+  /** A tmpfs directory for private keys, such as /run/muster. The path must stay the same across daemon restarts. */
   readonly runDirectory: string
   readonly etcdBinary?: string
-  /** To download instead. */
+  /** Release archives of etcd to download and run in place of `etcdBinary`. */
   readonly etcd?: EtcdArchives
-  /** The same on every member. */
+  /** etcd's client port, which must be the same on every member. */
   readonly clientPort?: number
   readonly peerPort?: number
-  /** Without these, orders for k3s and k0s are not carried out. */
+  /** Options for k3s and k0s. If they are absent, orders to run k3s or k0s are ignored. */
   readonly kubernetes?: Omit<KubernetesOptions, 'log' | 'count'> & {
-    /** The daemon's. Without it, nothing renews certificates. */
+    /** The daemon's API socket. If it is absent, certificates are not renewed automatically. */
     readonly socketPath?: string
-    /** muster's own: /var/lib/muster/k3s, and …/k0s. */
+    /** muster's state directories for each distribution: /var/lib/muster/k3s and /var/lib/muster/k0s. */
     readonly directories: Readonly<Record<KubernetesKind, string>>
     readonly dataDirectory: string | null
-    /** Null: the state directory, which is always writable. */
+    /** Where the binary is installed. Null means the state directory, which is always writable. */
     readonly binDirectory: string | null
-    /** For k3s. Secret. */
+    /** The URL of k3s' external datastore. It may contain a password. */
     readonly externalDatastore: string | null
   }
-  /** After changes, never from within `apply`. */
+  /** Called when the observed state changes, but never synchronously from `apply`. */
   onFacts(facts: DistributionFacts): void
   readonly log: WriteLog
   count(counter: string): void
@@ -82,7 +82,7 @@ export function startDistribution(options: DistributionOptions): Distribution {
 
 type Kind = 'etcd' | KubernetesKind
 
-/** The next kind's reconciler starts once the last has ended its program. */
+/** Delegates to the current distribution's reconciler. On a switch, it stops the old program first. */
 class SwitchingDistribution implements Distribution {
   readonly #options: DistributionOptions
   #kind: Kind
@@ -90,7 +90,7 @@ class SwitchingDistribution implements Distribution {
   #order: DistributionOrder | null = null
   #change: Promise<void> | null = null
   #isStopped = false
-  /** What the last Kubernetes left in the content store, which others use, too. */
+  /** The files that a previous k3s or k0s left in the shared content store. */
   readonly #left: SharedFiles
   readonly #stopping = new AbortController()
 
@@ -126,12 +126,12 @@ class SwitchingDistribution implements Distribution {
       this.#change = this.#changeTo(kind)
       return
     }
-    // Other machines get etcd from here.
+    // Keep the etcd archives, because other machines download them from this machine.
     if (this.#needsNoFiles(order)) this.#left.keep((this.#options.etcd ?? []).map(({ sha256 }) => sha256))
     this.#reconciler.apply(order)
   }
 
-  /** Until they know their settings, machines of a Kubernetes get an order `none`, too. */
+  /** Whether no Kubernetes files are needed. `none` alone is no proof: it is also ordered until settings are known. */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
   }
@@ -162,7 +162,7 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.checkBackup(backup)
   }
 
-  /** The reconciler may be replaced at any time. */
+  /** Looks up the reconciler on each call, because a switch of distribution replaces it. */
   readonly drainer: NodeDrainer = {
     drain: (signal) => this.#reconciler.drainer.drain(signal),
     uncordon: () => this.#reconciler.drainer.uncordon(),

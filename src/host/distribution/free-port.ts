@@ -1,4 +1,4 @@
-/** Checks a port before etcd or Kubernetes starts, which would crash without it. */
+/** Checks that a TCP port is free before etcd or Kubernetes starts, because they crash if it is in use. */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { errorCode } from '../../core/base/error-text.ts'

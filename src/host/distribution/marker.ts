@@ -1,4 +1,4 @@
-/** Says to which datastore the data belongs. It lies inside the data directory: both move together. */
+/** Reads and writes the marker file, which identifies the cluster and epoch of the data directory that contains it. */
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import * as z from 'zod'
@@ -7,17 +7,17 @@ import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.t
 
 export interface Marker {
   readonly genesis: Digest
-  /** Number of the initialisation, from 1 on. */
+  /** The datastore's epoch. It starts at 1, and increases with each new bootstrap, reset or restore. */
   readonly epoch: number
 }
 
-/** Unreadable data counts as somebody's: founding a datastore beside it cannot be undone (rule 4). */
+/** The state of the data on disk. Unreadable data counts as present, as a second bootstrap is irreversible (rule 4). */
 export interface DataState {
-  /** The datastore has started here. The program continues as its member, whatever its flags say. */
+  /** Whether etcd has started here before. It then resumes as the same member, regardless of its bootstrap flags. */
   readonly hasLog: boolean
-  /** A log, files of an unfinished start, or CA keys. */
+  /** Whether any cluster data exists: a write-ahead log, files from an unfinished start, or CA keys. */
   readonly isPresent: boolean
-  /** Null where missing or unreadable. With a marker but no data, the program never started. */
+  /** The marker file, or null if it is missing or unreadable. A marker without data means that etcd never started. */
   readonly marker: Marker | null
 }
 
@@ -39,7 +39,7 @@ export function readMarker(path: string): Marker | null {
   }
 }
 
-/** Whether a new era may continue from this data. */
+/** Whether a reset may continue from this data: it is from the same cluster, and from an earlier epoch since `made`. */
 export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
   found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch
 

@@ -1,4 +1,4 @@
-/** What a machine must be drained of before it reboots. */
+/** Defines the interface for draining a machine before it reboots. */
 import type { WriteLog } from '../base/log/log.ts'
 
 export interface NodeDrainer {
@@ -7,14 +7,11 @@ export interface NodeDrainer {
    * @returns whether {@link uncordon} is needed afterwards
    */
   drain(signal: AbortSignal): Promise<boolean>
-  /**
-   * Leaves a person's own cordon. Idempotent.
-   * @throws where the API refuses now, as when the Node changes meanwhile: retry
-   */
+  /** Removes muster's cordon, but not an operator's. It is idempotent, so retry if the API rejects the request. */
   uncordon(): Promise<void>
 }
 
-/** The machine then does not reboot, and a person decides. */
+/** A failed drain. The machine does not reboot, and an operator must decide how to proceed. */
 export class DrainError extends Error {
   override readonly name = 'DrainError'
   readonly code = 'MUSTER_E_TENANT_STAYS'
@@ -26,10 +23,10 @@ export class DrainError extends Error {
   }
 }
 
-/** The drain timed out. Other errors, such as a disk that would stay locked, forbid every reboot. */
+/** A drain that timed out with pods remaining. Other drain errors, such as a disk lockout, always block a reboot. */
 export class PodsRemainError extends DrainError {}
 
-/** etcd goes down with its machine: the plan has checked the quorum. */
+/** Returns a no-op drainer for machines without pods. The plan has already checked that etcd keeps its quorum. */
 export function noDrainer(why: string, log: WriteLog): NodeDrainer {
   return {
     drain: async () => {

@@ -1,8 +1,8 @@
 /**
- * Backups opened on this disk for a restore. The plan names one by its ID:
+ * Reads a backup that was decrypted and unpacked on this machine for a restore. The plan refers to it by ID:
  *
  *     <state>/backups/open/<id>/snapshot       as etcd or k0s made it
- *     <state>/backups/open/<id>/secrets.json   what a restore needs beside it
+ *     <state>/backups/open/<id>/secrets.json   the secrets that a restore also needs
  */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -18,7 +18,7 @@ export interface DatastoreSnapshot {
   readonly path: string
   readonly secrets: BackupSecrets
   readonly version: string | null
-  /** Null without etcdutl. */
+  /** The snapshot's etcd revision and key count, or null if etcdutl did not inspect it. */
   readonly status: { readonly revision: number; readonly keys: number } | null
 }
 
@@ -29,7 +29,7 @@ export interface OpenedBackup {
 
 export const openedBackupPath = (backups: string, id: Digest): string => join(backups, 'open', id)
 
-/** @param directory muster's state of a distribution; the backups lie beside it */
+/** Reads an unpacked backup. `directory` is the distribution's state directory, a sibling of `backups`. */
 export async function readOpenedBackup(directory: string, id: Digest): Promise<OpenedBackup> {
   const opened = openedBackupPath(join(dirname(directory), 'backups'), id)
   const path = join(opened, 'snapshot')

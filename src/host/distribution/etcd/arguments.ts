@@ -1,4 +1,4 @@
-/** etcd's command line. It names files, and holds no secret. */
+/** Builds etcd's command line. Keys are passed as file paths, so the command line contains no secrets. */
 import { isIPv6 } from 'node:net'
 import { ELECTION_HEARTBEATS, ETCD_HEARTBEAT_MS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import type { CredentialPaths } from './credentials.ts'
@@ -10,17 +10,17 @@ export interface EtcdMemberConfig {
   readonly peerPort: number
   readonly dataDirectory: string
   readonly credentials: CredentialPaths
-  /** Where the servers are far apart. */
+  /** A longer Raft heartbeat interval, for clusters with high latency between servers. */
   readonly heartbeatMs?: number | undefined
 }
 
-/** etcd ignores this once it has a write-ahead log. */
+/** The `--initial-cluster*` settings. etcd ignores them once it has a write-ahead log. */
 export interface EtcdBootstrap {
-  /** `new` creates a datastore: say it only once. With `existing`, etcd can only join. */
+  /** `new` creates a cluster, and must be used only once. With `existing`, etcd can only join a cluster. */
   readonly state: 'new' | 'existing'
-  /** Peer URLs. */
+  /** The peer URLs of the other members. */
   readonly others: readonly string[]
-  /** Part of every ID, so that members of two datastores cannot mix. */
+  /** etcd derives its cluster and member IDs from this token, so that members of different clusters cannot mix. */
   readonly token: string
 }
 
@@ -31,13 +31,13 @@ export function etcdArguments(place: EtcdMemberConfig, bootstrap: EtcdBootstrap)
   const { name, address, clientPort, peerPort, credentials, heartbeatMs = ETCD_HEARTBEAT_MS } = place
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
-  // Of existing members only our own name matters: etcd matches the others by URL.
+  // The other members get placeholder names, because etcd matches them by peer URL.
   const cluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
   return [
     `--name=${name}`,
     `--data-dir=${place.dataDirectory}`,
     `--listen-peer-urls=${peerUrl}`,
-    // On the mesh only: Debian's package starts an etcd of its own on 127.0.0.1.
+    // Do not listen on 127.0.0.1, where the etcd service of Debian's package may already listen.
     `--listen-client-urls=${clientUrl}`,
     `--initial-advertise-peer-urls=${peerUrl}`,
     `--advertise-client-urls=${clientUrl}`,
@@ -49,8 +49,8 @@ export function etcdArguments(place: EtcdMemberConfig, bootstrap: EtcdBootstrap)
     `--peer-key-file=${credentials.peer}`,
     `--peer-trusted-ca-file=${credentials.ca}`,
     '--peer-client-cert-auth',
-    // A peer may call from an address that its certificate lacks, such as a second one on the LAN. Whoever
-    // holds the CA key could add any address anyway.
+    // A peer may connect from an address that is not in its certificate, such as a second LAN address. Skipping the
+    // check is safe, because anyone with the CA key could add any address.
     '--experimental-peer-skip-client-san-verification',
     `--initial-cluster=${cluster.join(',')}`,
     `--initial-cluster-state=${bootstrap.state}`,
@@ -59,14 +59,12 @@ export function etcdArguments(place: EtcdMemberConfig, bootstrap: EtcdBootstrap)
     '--pre-vote',
     `--heartbeat-interval=${heartbeatMs}`,
     `--election-timeout=${heartbeatMs * ELECTION_HEARTBEATS}`,
-    // Entries since the last snapshot stay in memory: a tenth of the default saves a small machine about 100
-    // MB under load.
+    // etcd keeps all entries since the last snapshot in memory. A tenth of the default saves about 100 MB under load.
     '--snapshot-count=10000',
-    // Enough for watchers that were away for a moment.
+    // One hour of history is enough for watch clients that were briefly disconnected.
     '--auto-compaction-mode=periodic',
     '--auto-compaction-retention=1h',
-    // etcd's default: at this size it raises the alarm NOSPACE instead of filling the disk. The database is
-    // mapped into memory.
+    // At this size (the default), etcd raises NOSPACE instead of filling the disk. The database is memory-mapped.
     `--quota-backend-bytes=${2 * 1024 ** 3}`,
     '--logger=zap',
     '--log-outputs=stderr',
@@ -74,7 +72,7 @@ export function etcdArguments(place: EtcdMemberConfig, bootstrap: EtcdBootstrap)
   ]
 }
 
-/** All other flags are tuning, and may wait for the next start. */
+/** The flags that identify an etcd member. Other flags are tuning, and changing them does not force a restart. */
 const IDENTITY = [
   '--name=',
   '--data-dir=',

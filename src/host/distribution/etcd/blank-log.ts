@@ -1,6 +1,6 @@
 /**
- * etcd makes its write-ahead log first, and then writes into it who the members are. After a power cut between the
- * two it starts as part of a cluster without members, and waits for a leader for ever.
+ * Detects an etcd write-ahead log without committed entries. etcd creates the log before it records the members. After
+ * a power cut between these steps, etcd starts without members and waits for a leader forever.
  */
 import { join } from 'node:path'
 import { readPart } from '../../base/files/file-part.ts'
@@ -8,10 +8,10 @@ import { namesIn } from '../data-directory.ts'
 import { HARD_STATE, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
-/** A founder commits within the first few hundred. The rest of the segment is zeros. */
+/** A new cluster's first commit is within the first few hundred bytes of the log. The rest of the segment is zeros. */
 const LOOKED_AT_BYTES = 16_384
 
-/** Whether etcd has made its log, and committed nothing. False where that cannot be read. */
+/** Whether etcd has created its write-ahead log but committed nothing. Returns false if the log is unreadable. */
 export function isLogBlank(etcdDirectory: string): boolean {
   const wal = join(etcdDirectory, 'member/wal')
   const segments = namesIn(wal).filter((name) => name.endsWith('.wal'))

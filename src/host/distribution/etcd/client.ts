@@ -1,6 +1,6 @@
 /**
- * A client of etcd's gRPC API (rpc.proto): the etcd within k3s has no HTTP/JSON gateway, and etcdctl would be
- * a process for each poll.
+ * Implements a client for etcd's gRPC API (rpc.proto). k3s' embedded etcd has no HTTP/JSON gateway, and etcdctl would
+ * need a new process for each poll.
  */
 import {
   type ClientHttp2Session,
@@ -26,16 +26,16 @@ export class EtcdError extends Error {
 }
 
 export interface EtcdMember {
-  /** Decimal. */
+  /** The member ID in decimal. */
   readonly id: string
-  /** Empty until its etcd has started once. */
+  /** The member name, which is empty until the member has started for the first time. */
   readonly name: string
   readonly peerUrls: readonly string[]
   readonly isLearner: boolean
 }
 
 export interface MemberList {
-  /** Hexadecimal, like etcdctl's. */
+  /** The cluster ID in hexadecimal, as etcdctl prints it. */
   readonly clusterId: string
   readonly members: readonly EtcdMember[]
 }
@@ -46,9 +46,9 @@ export interface MemberStatus {
   readonly version: string
   readonly isLearner: boolean
   readonly hasLeader: boolean
-  /** etcd refuses writes. */
+  /** Whether the NOSPACE alarm is active, so that etcd rejects writes. */
   readonly isFull: boolean
-  /** Commit index. */
+  /** The Raft commit index. */
   readonly logIndex: number
 }
 
@@ -59,34 +59,30 @@ export interface KeyRange {
   readonly values: readonly Uint8Array[]
 }
 
-/** `url` is a member's client URL. Methods throw EtcdError. A learner answers only `status`. */
+/** An etcd client. `url` is a member's client URL. Methods throw EtcdError. A learner serves only `status`. */
 export interface EtcdClient {
-  /** May be stale. */
+  /** Returns the member list as that member knows it, which may be stale. */
   members(url: string): Promise<MemberList>
   status(url: string): Promise<MemberStatus>
   linearizableRead(url: string): Promise<void>
-  /**
-   * @param prefix empty: all keys
-   * @param most values to return; 0 only counts the keys
-   * @param after the last key of the page before
-   */
+  /** Lists up to `most` keys with the prefix (empty for all keys), starting after `after`. With 0 it only counts. */
   list(url: string, prefix: string, most: number, after?: string): Promise<KeyRange>
   deleteAll(url: string, prefix: string): Promise<void>
   addLearner(url: string, peerUrl: string): Promise<MemberList>
-  /** For voters only: etcd 3.4 would list a learner as a voter. */
+  /** Changes a voting member's peer URL. Do not use it on a learner, which etcd 3.4 would then list as a voter. */
   updatePeerUrl(url: string, id: string, peerUrl: string): Promise<void>
-  /** @returns false while the learner lags behind */
+  /** Promotes a learner to a voting member. Returns false if the learner has not caught up with the leader. */
   promote(url: string, id: string): Promise<boolean>
-  /** Also resolves where another server was faster. */
+  /** Removes a member. It also succeeds if another server has already removed the member. */
   remove(url: string, id: string): Promise<void>
   snapshot(url: string): AsyncIterable<Uint8Array>
   close(): void
 }
 
-/** A list of a hundred members has 30 KB, a chunk of a snapshot 32 KiB. */
+/** The size limit for a response. A list of 100 members takes 30 KB, and a snapshot chunk 32 KiB. */
 const MESSAGE_MAX_BYTES = 1024 * 1024
 
-/** @param name in the servers' certificates, where that is not the address */
+/** Creates an etcd client. `name` is the TLS server name to verify, if the certificates do not contain the address. */
 export function connectEtcd(credentials: ClientCredentials, name?: string): EtcdClient {
   const connections = new Map<string, MemberConnection>()
   const connectionTo = (url: string): MemberConnection => {
@@ -184,17 +180,17 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
 
 function rangeOf(prefix: string): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
   const key = new TextEncoder().encode(prefix || '\0')
-  // One past the prefix. For all keys etcd wants a zero byte.
+  // The range ends at the prefix with its last byte incremented. To select all keys, etcd expects a zero byte.
   return { key, rangeEnd: prefix === '' ? key : key.with(-1, (key.at(-1) ?? 0) + 1) }
 }
 
-/** By etcd's messages (api/v3rpc/rpctypes/error.go): its codes do not tell refusals apart. */
+/** Matches an etcd error by its message (api/v3rpc/rpctypes/error.go), because different errors share a gRPC code. */
 const isRefusal = (error: unknown, text: string): boolean =>
   error instanceof EtcdError && error.code === 'MUSTER_E_ETCD_REFUSED' && error.message.includes(text)
 
 /**
- * The library's own session manager can crash the process: by a protocol error on a session that it is
- * closing, and by github.com/connectrpc/connect-es/issues/1795.
+ * An HTTP/2 connection to one etcd member. It replaces connect-node's session manager, which can crash the process
+ * through a protocol error on a closing session, or through github.com/connectrpc/connect-es/issues/1795.
  */
 class MemberConnection {
   readonly authority: string
@@ -226,7 +222,7 @@ class MemberConnection {
   async request(method: string, path: string, headers: OutgoingHttpHeaders): Promise<ClientHttp2Stream> {
     if (this.#session === null || this.#session.closed || this.#session.destroyed) {
       this.#session = this.#connect()
-      // The failing request reports it.
+      // Session errors can be ignored here, because the affected request also fails with them.
       this.#session.on('error', () => undefined)
       this.#session.unref()
     }
@@ -240,7 +236,7 @@ class MemberConnection {
     if (metadata.has('grpc-status')) {
       return new EtcdError('MUSTER_E_ETCD_REFUSED', rawMessage.slice(0, 300) || `code ${code}`, { cause })
     }
-    // A connection without answers is dead: the next call opens another one.
+    // After a timeout, treat the connection as dead, so that the next call reconnects.
     if (code === Code.DeadlineExceeded) this.close()
     const problem = code === Code.DeadlineExceeded ? 'no answer in time' : rawMessage
     return new EtcdError('MUSTER_E_ETCD_UNREACHABLE', `${new URL(this.authority).host}: ${problem}`, {
@@ -261,7 +257,7 @@ function parseMembers(answer: MemberListResponse | MemberAddResponse): MemberLis
 
 const hexOf = (id = 0n): string => id.toString(16)
 
-/** These names and URLs become flags of etcd. */
+/** Validates the member list strictly, because its names and URLs end up on etcd's command line. */
 const membersSchema = z
   .array(
     z

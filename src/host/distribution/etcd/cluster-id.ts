@@ -1,12 +1,10 @@
 /**
- * Gives restored etcd data a cluster ID of its own.
+ * Assigns a new cluster ID to restored etcd data. The ID is stored only in the header of each write-ahead log file.
  *
- * etcd derives the IDs of cluster and member from the peer URL and a token, and k3s and k0s cannot be given that
- * token. So the second restore at one address gets the IDs of the first, and the former members take the restored
- * server for their lagging peer. Their leader, still shutting down, once sent it the whole old log: the backup was
- * overwritten, and the server had three members and no quorum. With another cluster ID, etcd refuses them.
- *
- * The ID is stored only in the head of each file of the write-ahead log.
+ * etcd derives cluster and member IDs from the peer URL and a token, which k3s and k0s do not let us set. A second
+ * restore at the same address therefore gets the same IDs as the first, and the former members treat the restored
+ * server as a lagging peer. If their leader is still running, it overwrites the restored data with the old log, which
+ * leaves the server with the old members and no quorum. With a new cluster ID, etcd rejects the former members.
  */
 import { createHash } from 'node:crypto'
 import { readdir, readFile } from 'node:fs/promises'
@@ -18,8 +16,8 @@ import type { Marker } from '../marker.ts'
 import { crc32c, frameOf, METADATA, parseSegment, type WalRecord } from './wal.ts'
 
 /**
- * @param directory etcd's data, straight from a restore. If this is cut off, the restore must be repeated.
- * @returns why the ID stays. A later etcd may have another format, and that must not prevent a restore.
+ * Rewrites the cluster ID in a freshly restored etcd data directory. If this is interrupted, repeat the restore.
+ * Returns null on success, or why the ID is unchanged: a future log format must not make the restore fail.
  */
 export async function renewClusterId(directory: string, { genesis, epoch }: Marker): Promise<string | null> {
   const wal = join(directory, 'member/wal')

@@ -1,7 +1,7 @@
-/** Certificates with which etcd and this daemon speak to the datastore. */
+/** Defines the paths of the TLS certificates that etcd and the daemon use to connect to the datastore. */
 import { join } from 'node:path'
 
-/** `server`, `peer` and `client` hold certificate *and* key in one file. */
+/** Paths of PEM files. `server`, `peer` and `client` each contain both a certificate and its private key. */
 export interface CredentialPaths {
   readonly ca: string
   readonly server: string

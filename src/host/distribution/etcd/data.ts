@@ -1,8 +1,8 @@
 /**
- * etcd's data on this disk:
+ * Inspects the data directory of standalone etcd, which has this layout:
  *
  *     <directory>/data/marker.json      genesis and epoch, synced before etcd first starts
- *     <directory>/data/etcd/member/     etcd's own
+ *     <directory>/data/etcd/member/     written by etcd
  *     <directory>/data.aside-1-1/       moved aside: epoch 1, first time
  *     <directory>/etcd.log              etcd's output
  */

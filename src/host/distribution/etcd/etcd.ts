@@ -1,4 +1,4 @@
-/** Plain etcd: machines that share a datastore, without Kubernetes. */
+/** Runs standalone etcd, for clusters that share a datastore but do not run Kubernetes. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Digest } from '../../../core/base/ids.ts'
@@ -45,7 +45,7 @@ export interface EtcdOptions {
   readonly directory: string
   readonly runDirectory: string
   readonly etcdBinary: string
-  /** Null: people install etcd. */
+  /** The etcd release to download, or null if the operator installs etcd. */
   readonly release: EtcdRelease | null
   readonly clientPort: number
   readonly peerPort: number
@@ -99,7 +99,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     )
   }
 
-  // --- the disk ---
+  // --- Data directory ---
 
   readData(): DataState {
     return readData(this.#options.directory)
@@ -117,7 +117,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     if (order.backup !== undefined) return this.#restore(order, order.backup)
     const { directory, etcdBinary } = this.#options
     await etcdVersion(etcdBinary)
-    // Writes the certificates that etcd starts with.
+    // Connecting also writes the certificates that etcd needs to start.
     await this.#connect(order)
     const etcd = {
       data: { ...this.data, changed: this.data.path },
@@ -163,7 +163,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     note('datastore.restored', { epoch, backup })
   }
 
-  // --- a start ---
+  // --- Startup ---
 
   prepare({ action }: EtcdOrder): boolean {
     const { release } = this.#options
@@ -202,7 +202,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return { role: 'server', binary: etcdBinary, args, extra: [], environment: ETCD_ENVIRONMENT }
   }
 
-  // --- what runs ---
+  // --- Monitoring and membership ---
 
   async observe(order: EtcdOrder): Promise<ClusterObservation> {
     const { self, members, gone, evict } = order
@@ -216,7 +216,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
       nodeOf: (member) => nodeOfMember(member, member.name || null, known, [...gone, ...evict]),
     })
     this.#version = seen.version ?? this.#version
-    // A full datastore still reads, but clients cannot write.
+    // A datastore over its quota counts as unhealthy: it serves reads, but rejects writes.
     const healthy = seen.members.map((each) => ({ ...each, isHealthy: each.isHealthy && !seen.isFull }))
     return { ...NOTHING_OBSERVED, ...seen, members: healthy }
   }
@@ -232,7 +232,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   async whyEnd(order: EtcdOrder, _place: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
-    // A joiner whose etcd answers has got further than at its last start.
+    // Once a joining member responds, the failure of its previous start is no longer reported.
     const isEntering = order.action === 'join' && observed.memberState !== 'unknown'
     if (!isEntering && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
     return null
@@ -246,7 +246,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { self, members, gone, evict } = order
     const client = await this.#connect(order)
     const url = urlOf(self.address, this.#options.clientPort)
-    // A learner whose etcd never started has no name, so the plan cannot list it.
+    // A learner that never started has no name, so the plan's `evict` list cannot identify it.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const patience = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }
@@ -256,7 +256,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return evict.length > 0 && observed.members.some(({ isLearner }) => isLearner)
   }
 
-  /** Another version may have been installed. */
+  /** Forgets the cached version when etcd exits, because another version may be installed before the next start. */
   onExit(): void {
     this.#version = null
     this.close()
@@ -267,7 +267,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     this.#opened = null
   }
 
-  // --- what is reported ---
+  // --- Status reporting ---
 
   isHealthy(order: EtcdOrder, observed: ClusterObservation): boolean {
     const isExpected = order.clusterId === null || order.clusterId === observed.clusterId
@@ -295,7 +295,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return [...full, noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
   }
 
-  // --- on request ---
+  // --- API requests ---
 
   async kubeconfig(order: EtcdOrder | null): Promise<never> {
     const { clientPort } = this.#options
@@ -326,7 +326,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     this.#options.release?.stop()
   }
 
-  /** Each start of etcd gets new certificates. */
+  /** Returns the cached etcd client, or issues new certificates and reconnects, as at each start of etcd. */
   async #connect({ self, secret }: EtcdOrder): Promise<EtcdClient> {
     if (this.#opened !== null && isDeepStrictEqual([this.#opened.self, this.#opened.secret], [self, secret]))
       return this.#opened.etcd
@@ -359,7 +359,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     }
   }
 
-  /** For a member that continues from its data. */
+  /** Returns the bootstrap settings for a member that restarts with existing data. */
   #bootstrap({ genesis, epoch }: EtcdOrder): EtcdBootstrap {
     return { state: 'existing', others: [], token: `${genesis}.${epoch}` }
   }

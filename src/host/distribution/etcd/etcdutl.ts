@@ -1,4 +1,4 @@
-/** Runs etcdutl, or etcdctl before etcd 3.6: only they can turn a snapshot into a member's data. */
+/** Inspects and restores etcd snapshots with etcdutl, or with etcdctl before etcd 3.6. The API cannot do this. */
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import { runProgram } from '../../base/run-program.ts'
@@ -7,7 +7,7 @@ import { SNAPSHOT_MS } from '../timing.ts'
 
 const TOOLS = ['etcdutl', 'etcdctl'] as const
 
-/** @param binary etcd: the tool may lie beside it */
+/** Runs etcdutl or etcdctl. It looks in the directory of the etcd `binary` first, and then in PATH. */
 async function runEtcdutl(binary: string, args: readonly string[]): Promise<string> {
   for (const tool of [...TOOLS.map((name) => join(dirname(binary), name)), ...TOOLS]) {
     const result = await runProgram(tool, args, {
@@ -39,11 +39,11 @@ export interface RestoredMember {
   readonly name: string
   readonly peerUrl: string
   readonly token: string
-  /** Must not exist. */
+  /** The directory to restore into, which must not exist yet. */
   readonly dataDirectory: string
 }
 
-/** For a cluster of one member. */
+/** Restores a snapshot as the data directory of a new single-member etcd cluster. */
 export async function restoreSnapshot(
   binary: string,
   snapshot: string,

@@ -1,4 +1,4 @@
-/** Why etcd exited, from its last output. */
+/** Determines from etcd's last output why etcd exited, and which problem to report. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   addressMissing,
@@ -13,7 +13,7 @@ import { type CausePatterns, DISK_CAUSES, type ExitReason, findExitReason } from
 import { FAILURES_SHOWN } from '../timing.ts'
 
 const CAUSES: CausePatterns = [
-  // etcd logs this only of itself.
+  // etcd logs this line only when the local member was removed, never for other members.
   [/^server error: .*permanently removed from the cluster/, 'removed'],
   [/address already in use/, 'port-taken'],
   [/cannot assign requested address/, 'interface-missing'],

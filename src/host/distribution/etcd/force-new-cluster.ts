@@ -1,6 +1,6 @@
 /**
- * The way out of a lost quorum: starts etcd once with --force-new-cluster, which forgets all other members;
- * they join again. Repeatable until the marker gets the new epoch. A copy of the old data stays.
+ * Recovers from quorum loss by starting etcd once with --force-new-cluster, which drops all other members. They rejoin
+ * later. The procedure can be repeated until the marker file has the new epoch, and keeps a copy of the old data.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { OutputLog } from '../../base/log/output-log.ts'
@@ -36,7 +36,7 @@ export async function forceNewCluster(
   await end('the datastore is reset to this one member')
   const log = new OutputLog(logPath)
   const ignored = (): void => undefined
-  // A killed muster, k3s or k0s may have left one.
+  // Stop any orphaned etcd process that a killed muster, k3s or k0s left running.
   const left = await findEtcd(binary, dataDirectory)
   if (left !== null) await adoptDetached(left, log, ignored)?.end(END_GRACE_MS)
   loop.throwIfSuperseded(order)

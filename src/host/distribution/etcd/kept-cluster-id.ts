@@ -1,4 +1,4 @@
-/** Remembers that a restore could not change etcd's cluster ID (cluster-id.ts), and warns while that matters. */
+/** Records that a restore could not change etcd's cluster ID (cluster-id.ts), and warns until all servers rejoin. */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -11,7 +11,7 @@ const noteOf = (state: string, { epoch }: Marker): string => join(state, `cluste
 export const noteKeptClusterId = (state: string, restored: Marker, why: string): Promise<void> =>
   writeDurably(noteOf(state, restored), why)
 
-/** A server that has joined again has moved its former data aside, and is no danger any more. */
+/** Warns while any server has not rejoined after the restore, since its old data could overwrite the restored data. */
 export async function keptClusterIdWarning(
   state: string,
   order: KubernetesOrder,

@@ -1,4 +1,4 @@
-/** Adds, promotes and removes members. Each step reads the member list first, so it can be repeated. */
+/** Adds, promotes and removes etcd members. Each operation reads the member list first, so it is safe to retry. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
 import type { DatastoreMember } from '../../../core/plan/orders.ts'
@@ -22,14 +22,14 @@ export interface JoiningMember {
 
 const companyOf = ({ name, members }: JoiningMember): ServerAndPeers => ({ self: { name }, members })
 
-/** For a machine without data. @returns the others' peer URLs, for etcd's flags */
+/** Adds this machine, which has no etcd data, as a learner. Returns the other members' peer URLs. */
 export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Promise<string[]> {
   const { url, list } = await healthyMember(etcd, joining)
   const own = list.members.find((member) => member.peerUrls.includes(joining.peerUrl))
   if (own === undefined) {
     return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
   }
-  // Without a name its etcd never started: our last attempt got this far.
+  // An unnamed member has never started: a previous attempt added it, and this attempt can reuse it.
   if (own.name === '') return othersOf(list, joining)
   // This voter lost its data. etcd must never start empty under an ID that has acknowledged entries.
   if (!own.isLearner) throw staleMember(companyOf(joining))
@@ -49,11 +49,11 @@ export async function promote(
 type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
 
 export interface RemovalDelays {
-  /** For k3s or k0s to remove the member itself. */
+  /** How long to wait for k3s or k0s to remove a departed node's member before muster removes it. */
   readonly removalMs: number
-  /** For a learner whose join was given up: it may still become a voter. */
+  /** How long to wait before removing a learner whose join was abandoned, because it may still become a voter. */
   readonly evictMs: number
-  /** For a learner whose etcd never started; null where the program removes it itself. */
+  /** How long to wait before removing a learner that never started. Null disables this, as k3s does it itself. */
   readonly unstartedMs: number | null
 }
 
@@ -62,12 +62,9 @@ export interface RemovedMember {
   readonly name: string
 }
 
-/**
- * Removes voters of departed nodes, and learners whose join was given up, after a delay. Never removes a
- * voter whose node is in the plan.
- */
+/** Removes the etcd members of departed nodes and abandoned joins after a delay, but never a voter in the plan. */
 export class OrphanedMembers {
-  /** First seen, by member ID; monotonic milliseconds. */
+  /** When each member ID was first seen as orphaned, in monotonic milliseconds. */
   #seen: ReadonlyMap<string, number> = new Map()
 
   async remove(
@@ -98,19 +95,19 @@ function reasonFor(
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
 ): { event: RemovedMember['event']; patienceMs: number } | null {
   const hosts = member.peerUrls.map(hostOf)
-  // The address counts first: another machine may have the name now.
+  // Match by address before name, because the name may now belong to another machine.
   if (member.isOwn || known.some(({ address }) => hosts.includes(address))) return null
   if (gone.includes(member.node)) return { event: 'datastore.removed', patienceMs: removalMs }
   if (known.some(({ name }) => name === member.node)) return null
-  // A learner that answers is joining.
+  // Keep voters, and keep learners that respond, because they are still joining.
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', patienceMs: evictMs }
   if (unstartedMs === null) return null
-  // With a name its etcd has started, and is silent until it has the snapshot: minutes on a slow line.
+  // A named learner has started, but does not respond until it has the snapshot, which takes minutes on a slow link.
   return { event: 'datastore.evicted', patienceMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
 }
 
-/** The first member that answers with a quorum, so its member list is not stale. */
+/** Returns the first member that completes a linearizable read, which shows that its member list is current. */
 export async function healthyMember(
   etcd: EtcdClient,
   joining: JoiningMember,

@@ -1,4 +1,4 @@
-/** What this machine's etcd says about itself and the other members. */
+/** Queries the local etcd for its own state and for the health of the other members. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatastoreMember } from '../../../core/plan/orders.ts'
 import { OTHERS_ANSWER_MS, OWN_ANSWER_MS } from '../timing.ts'
@@ -6,23 +6,23 @@ import { urlOf } from './arguments.ts'
 import { type EtcdClient, EtcdError, type EtcdMember } from './client.ts'
 
 export interface ObservedMember extends EtcdMember {
-  /** It answers, and knows a leader. */
+  /** Whether the member responds and knows a leader. */
   readonly isHealthy: boolean
   readonly isOwn: boolean
   readonly node: string
 }
 
 export interface EtcdObservation {
-  /** `unknown`: no answer. */
+  /** The local member's Raft role, or `unknown` if etcd does not respond. */
   readonly memberState: 'voter' | 'learner' | 'unknown'
-  /** It serves no clients yet. */
+  /** Whether the local member takes part in Raft but does not serve clients yet. */
   readonly isEarly: boolean
-  /** A read through leader and quorum works here. */
+  /** Whether a linearizable read succeeds on the local member. */
   readonly hasQuorum: boolean
-  /** It answers, and knows no leader. */
+  /** Whether the local member responds but reports no leader. */
   readonly isLeaderless: boolean
   readonly isFull: boolean
-  /** The commit index; null with a quorum, because it grows all the time. */
+  /** The Raft commit index. It is null while there is a quorum, because it would change on every poll. */
   readonly logIndex: number | null
   readonly members: readonly ObservedMember[]
   readonly clusterId: string | null
@@ -42,18 +42,18 @@ export const ETCD_UNOBSERVED: EtcdObservation = {
 }
 
 export interface EtcdAddresses {
-  /** Client URL here. */
+  /** The local member's client URL. */
   readonly own: string
   readonly address: string
   readonly clientPort: number
-  /** To ask for the list: a learner does not give it. */
+  /** The addresses of other members. A learner does not serve the member list, so it is fetched from them. */
   readonly others: readonly string[]
   nodeOf(member: EtcdMember): string
 }
 
 /**
- * @param early what the member here is while it serves no clients: for some 15 s, etcd 3.6 can vote, but only
- * publishes its name. Null: unknown
+ * Polls the local etcd and its peers. For about 15 s after a start, etcd 3.6 can vote but does not serve clients.
+ * `early` returns the local member's role during that time, or null if the role is unknown.
  */
 export async function observeMembers(
   etcd: EtcdClient,
@@ -76,7 +76,7 @@ export async function observeMembers(
   const isWell = async ({ name, peerUrls: [url] }: EtcdMember): Promise<boolean> => {
     if (url === undefined || name === '') return false
     const answer = orNull(etcd.status(urlOf(hostOf(url), clientPort)))
-    // The member that joined just before serves no clients yet either.
+    // During startup, use a short timeout: another member that has just joined may not serve clients yet either.
     return (await (status === null ? within(OTHERS_ANSWER_MS, answer) : answer))?.hasLeader ?? false
   }
   return {
@@ -100,9 +100,8 @@ export async function observeMembers(
 }
 
 /**
- * A member that never started has no name, and old releases of k3s use the host name: then its address in the
- * plan counts.
- * @param names that the plan knows besides `known`
+ * Returns the node name of an etcd member. It falls back to matching by address, because a member that never started
+ * has no name, and old k3s releases use the host name. `names` lists node names in the plan that are not in `known`.
  */
 export function nodeOfMember(
   { id, peerUrls }: EtcdMember,
@@ -121,7 +120,7 @@ export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\
 const firstList = (etcd: EtcdClient, urls: readonly string[]): Promise<readonly EtcdMember[]> =>
   Promise.any(urls.map(async (url) => (await etcd.members(url)).members)).catch(() => [])
 
-/** Null also on timeout: an etcd that serves no clients yet never answers. */
+/** Resolves to null after `ms`, because requests hang on an etcd that does not serve clients yet. */
 const within = <T>(ms: number, answer: Promise<T | null>): Promise<T | null> =>
   Promise.race([answer, sleep(ms, null, { ref: false })])
 

@@ -1,8 +1,6 @@
 /**
- * The datastore's CA, and this member's certificates. Every server derives the CA key from the plan's secret,
- * so nobody sends or stores it.
- *
- * Loaded on demand: the X.509 library costs 20 MB and 100 ms.
+ * Creates the datastore's CA and this member's certificates. Every server derives the CA key from the plan's secret, so
+ * the key is never sent or stored. This module is loaded lazily, because the X.509 library costs 20 MB and 100 ms.
  */
 import 'reflect-metadata'
 import { chmod, mkdir } from 'node:fs/promises'
@@ -21,16 +19,15 @@ const CA_SUBJECT = 'CN=muster datastore CA'
 const CA_SERIAL = '01'
 
 /**
- * RFC 5280's "no well-defined expiration date" (§4.1.2.5). A machine without a clock battery boots in 1970,
- * and a cluster may lie on a shelf for years. A new secret revokes certificates.
+ * Certificates are valid from 1970 and never expire (RFC 5280 §4.1.2.5), because a machine without an RTC battery boots
+ * in 1970, and a cluster may be powered off for years. Rotating the secret revokes them.
  */
 const NOT_BEFORE = new Date(0)
 const NOT_AFTER = new Date('9999-12-31T23:59:59Z')
 
 /**
- * Each certificate shares its file with its key, so that one rename replaces both: a running etcd reads them
- * at each handshake.
- * @returns the client's
+ * Writes the CA, server, peer and client certificates, and returns the client credentials. A certificate and its key
+ * share a file so that one rename replaces both, because a running etcd rereads them on each handshake.
  */
 export async function issueCredentials(
   directory: string,
@@ -42,7 +39,7 @@ export async function issueCredentials(
   const authority = await deriveAuthority(secret)
   const hosts = [member.name, member.address]
   const paths = credentialPaths(directory)
-  // Both uses: etcd's gateway calls etcd with the server's certificate, and peers call each other.
+  // The server and peer certificates also need client auth, for etcd's gateway and for outgoing peer connections.
   const [server, peer, client] = await Promise.all([
     signLeaf(authority, member.name, hosts, ['server', 'client']),
     signLeaf(authority, member.name, hosts, ['server', 'client']),
@@ -61,10 +58,10 @@ interface Authority {
   readonly certificate: x509.X509Certificate
 }
 
-/** Every server gets the same key, subject, serial and dates; only the signature is random. */
+/** Derives the CA from the secret. All servers get the same key, subject, serial and dates; only signatures differ. */
 async function deriveAuthority(secret: Uint8Array): Promise<Authority> {
   const seed = hkdf(sha256, secret, undefined, new TextEncoder().encode('muster datastore CA key'), 48)
-  // 48 bytes for a 32-byte scalar, so that the reduction has no bias (FIPS 186-5 A.2.1).
+  // The 48-byte seed is reduced to a 32-byte scalar without bias (FIPS 186-5 A.2.1).
   const scalar = p256.utils.randomSecretKey(seed)
   const point = p256.getPublicKey(scalar, false)
   const base64url = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url')

@@ -1,7 +1,4 @@
-/**
- * Finds etcd's version and process. A PID file would be stale after a crash, and missing right after the
- * start.
- */
+/** Checks etcd's version, and finds its process in /proc. A PID file could be stale, or not yet written. */
 import { constants, existsSync } from 'node:fs'
 import { access } from 'node:fs/promises'
 import { basename } from 'node:path'
@@ -19,13 +16,10 @@ import { PATH } from '../kubernetes/paths.ts'
 import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
 import { commandLineOf, findProcess, identity } from '../service/detached.ts'
 
-/**
- * Before 3.4 there are no learners. A newer release may not know our flags, or upgrade the data so that no
- * older one can open it.
- */
+/** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
 const KNOWN_SERIES: readonly string[] = ['3.4', '3.5']
 
-/** For a cold start from a slow SD card. */
+/** The timeout for `etcd --version`, long enough for a cold start from a slow SD card. */
 const VERSION_MS = 60_000
 
 export async function etcdVersion(binary: string): Promise<string> {
@@ -72,8 +66,8 @@ export async function findEtcd(binary: string, dataDirectory: string): Promise<n
 }
 
 /**
- * Nothing of the daemon's environment, which may hold a token: etcd reads ETCD_… from there. On ARM etcd 3.4
- * refuses to start without ETCD_UNSUPPORTED_ARCH.
+ * etcd's whole environment. It inherits nothing, because the daemon's environment may contain a token or ETCD_*
+ * settings. On ARM, etcd 3.4 refuses to start without ETCD_UNSUPPORTED_ARCH.
  */
 export const ETCD_ENVIRONMENT: Readonly<Record<string, string>> = {
   PATH,

@@ -1,6 +1,6 @@
 /**
- * Downloads the etcd release that the configuration names, from its URL or another machine. The programs go
- * beside the data:
+ * Downloads the etcd release that the configuration names, from its URL or another machine. The binaries are
+ * unpacked next to the data:
  *
  *     <directory>/program-9f86d081884c7d65/    etcd, etcdctl, etcdutl
  */
@@ -29,7 +29,7 @@ export class EtcdRelease {
   readonly #library: Pick<Content, 'ensure'>
   readonly #stopping = new AbortController()
   #isGetting = false
-  /** Of a useless archive; monotonic milliseconds. */
+  /** When fetching or unpacking the archive last failed, in monotonic milliseconds. */
   #failedAt = Number.NEGATIVE_INFINITY
   #problem: HostProblem | null = null
 
@@ -39,7 +39,7 @@ export class EtcdRelease {
     this.#library = library
   }
 
-  /** @param onChange called when etcd is here, or the problem has changed */
+  /** Starts the download if etcd is missing. `onChange` is called when etcd is installed or `problem` changes. */
   want(onChange: () => void): void {
     const isDue = !this.#isGetting && performance.now() - this.#failedAt > POLL_BLOCKED_MS
     if (isDue && !existsSync(this.binary)) void this.#get(onChange)
@@ -78,7 +78,7 @@ export class EtcdRelease {
   }
 }
 
-/** The directory appears once it is complete. */
+/** Extracts etcd's binaries into `directory` atomically, and removes previously extracted releases. */
 async function unpack(archive: string, directory: string): Promise<void> {
   const beside = `${directory}.new`
   await rm(beside, { recursive: true, force: true })

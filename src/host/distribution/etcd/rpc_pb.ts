@@ -1,5 +1,5 @@
-// The part of etcd's gRPC API that muster uses, with etcd's own names and numbers: the same since 3.4. Of this file is
-// made rpc_pb.ts:
+// Defines the part of etcd's gRPC API that muster uses, with etcd's own names and numbers (unchanged since 3.4).
+// To generate rpc_pb.ts from rpc.proto, run:
 //
 //     npx -p @bufbuild/buf -p @bufbuild/protoc-gen-es buf generate src/host/distribution/etcd --template \
 //       '{version: v2, plugins: [{local: protoc-gen-es, out: src/host/distribution/etcd, opt: target=ts}]}'
@@ -28,14 +28,14 @@ export type ResponseHeader = Message<"etcdserverpb.ResponseHeader"> & {
   clusterId: bigint;
 
   /**
-   * Of the member that answers.
+   * The ID of the responding member.
    *
    * @generated from field: uint64 member_id = 2;
    */
   memberId: bigint;
 
   /**
-   * Of the whole datastore.
+   * The current revision of the whole key-value store.
    *
    * @generated from field: int64 revision = 3;
    */
@@ -50,7 +50,7 @@ export const ResponseHeaderSchema: GenMessage<ResponseHeader> = /*@__PURE__*/
   messageDesc(file_rpc, 0);
 
 /**
- * Reads through the leader and its quorum.
+ * A linearizable read of a key range.
  *
  * @generated from message etcdserverpb.RangeRequest
  */
@@ -61,14 +61,14 @@ export type RangeRequest = Message<"etcdserverpb.RangeRequest"> & {
   key: Uint8Array;
 
   /**
-   * The first key that is not meant; empty for one key alone.
+   * The exclusive end of the range, or empty for a single key.
    *
    * @generated from field: bytes range_end = 2;
    */
   rangeEnd: Uint8Array;
 
   /**
-   * 0 for all.
+   * The maximum number of keys to return, or 0 for no limit.
    *
    * @generated from field: int64 limit = 3;
    */
@@ -124,7 +124,7 @@ export type RangeResponse = Message<"etcdserverpb.RangeResponse"> & {
   kvs: KeyValue[];
 
   /**
-   * Also of those beyond the limit.
+   * The number of keys in the range, regardless of the limit.
    *
    * @generated from field: int64 count = 4;
    */
@@ -183,7 +183,7 @@ export type Member = Message<"etcdserverpb.Member"> & {
   ID: bigint;
 
   /**
-   * Empty until its etcd has started once.
+   * The name is empty until the member has started for the first time.
    *
    * @generated from field: string name = 2;
    */
@@ -274,7 +274,7 @@ export type MemberAddResponse = Message<"etcdserverpb.MemberAddResponse"> & {
   header?: ResponseHeader | undefined;
 
   /**
-   * All, with the new one.
+   * All members, including the new member.
    *
    * @generated from field: repeated etcdserverpb.Member members = 3;
    */
@@ -355,14 +355,14 @@ export type StatusResponse = Message<"etcdserverpb.StatusResponse"> & {
   version: string;
 
   /**
-   * 0 for none.
+   * The leader's member ID, or 0 if there is no leader.
    *
    * @generated from field: uint64 leader = 4;
    */
   leader: bigint;
 
   /**
-   * Up to where the member knows the log to be committed.
+   * The member's Raft commit index.
    *
    * @generated from field: uint64 raftIndex = 5;
    */

@@ -1,6 +1,6 @@
 /**
- * The format of etcd's write-ahead log, the same from etcd 3.0 to 3.6 (wal/encoder.go, walpb/record.proto): records,
- * each with its length, padded to 8 bytes, and with a CRC-32C of all data up to it.
+ * Encodes and decodes etcd's write-ahead log, whose format is the same from 3.0 to 3.6 (wal/encoder.go,
+ * walpb/record.proto). Each record has a length prefix, padding to 8 bytes, and a running CRC-32C of all data so far.
  */
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 
@@ -10,14 +10,14 @@ export interface WalRecord {
   readonly data: Uint8Array
 }
 
-/** The type of the record with the IDs of cluster and member. */
+/** The type of the log record that contains the cluster ID and member ID. */
 export const METADATA = 1
 /** The type of the records with raft's term and commit index. */
 export const HARD_STATE = 3
 
 /**
- * @returns `rest` follows the last record. It is zeros in a sound file, which etcd allocates in advance.
- * @throws if a record is cut short, or of an unknown format
+ * Parses one write-ahead log file. `rest` is the preallocated space after the last record, and is normally all zeros.
+ * Throws if a record is truncated or has an unknown format.
  */
 export function parseSegment(file: Buffer): { records: WalRecord[]; rest: Buffer } {
   const records: WalRecord[] = []
@@ -57,7 +57,7 @@ export function frameOf({ type, crc, data }: WalRecord): Buffer {
   return frame
 }
 
-/** Castagnoli's polynomial, reflected. Node's `crc32` has another. */
+/** The lookup table for CRC-32C (the reflected Castagnoli polynomial). Node's `crc32` uses a different polynomial. */
 const CRC_TABLE = Uint32Array.from({ length: 256 }, (_, byte) => {
   let crc = byte
   for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1

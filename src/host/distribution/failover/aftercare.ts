@@ -1,6 +1,6 @@
 /**
- * Ends what a failover has left in Kubernetes: taints, and released pods. Every server does it, because the leader
- * that began may be gone, and the next one may have failover switched off.
+ * Cleans up after a failover: removes Node taints, and resolves pods that were detached from their ReplicaSet. Every
+ * server runs this, because the leader that began the failover may be gone, and its successor may have failover off.
  */
 import { errorText } from '../../../core/base/error-text.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -10,9 +10,9 @@ import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { untaintReturned } from './lost-taint.ts'
 import { settleReleased } from './released-pods.ts'
 
-/** Once the new pod serves, every other request fails until the released one is deleted. */
+/** A short poll interval: once a replacement pod is ready, half of the requests fail until the old pod is deleted. */
 const QUICK_MS = 400
-/** A pod that takes longer to start is not in a hurry. */
+/** After this many fast polls, the replacement pod is evidently slow to start, and polling slows down. */
 const QUICK_LOOKS = 300
 const OPEN_MS = 3_000
 const IDLE_MS = 30_000
@@ -24,7 +24,7 @@ export function startAftercare(options: LocalControlPlane & { readonly log: Writ
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
-      // The datastore's health is not asked for: after an election it is seconds behind.
+      // Datastore health is not checked here, because it lags by seconds after an etcd election.
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)

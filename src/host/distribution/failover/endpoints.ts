@@ -1,4 +1,4 @@
-/** The pods behind Services, as their EndpointSlices have them. */
+/** Reads EndpointSlices, and marks the endpoints on a failed machine as not ready. */
 import * as z from 'zod'
 import { listObjects, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
 import { listOf, metadataSchema } from '../kubernetes/schemas.ts'
@@ -17,15 +17,15 @@ const sliceSchema = z.object({ metadata: metadataSchema, endpoints: listOf(endpo
 type Slice = z.infer<typeof sliceSchema>
 
 export function readSlices(api: Requests): Promise<Slice[]> {
-  // People's own slices, and those of other controllers, are theirs.
+  // Leave EndpointSlices alone if users or other controllers manage them.
   const labelSelector = 'endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io'
   return listObjects(api, `${SLICES}/endpointslices`, sliceSchema, { labelSelector })
 }
 
-/** With `publishNotReadyAddresses` an endpoint stays ready, but is no longer serving. */
+/** Checks `serving` instead of `ready`, because `publishNotReadyAddresses` keeps every endpoint ready. */
 const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== false
 
-/** Returns the UIDs of the machine's pods that are in Services, of which none has a pod that serves elsewhere. */
+/** Returns the UIDs of the node's pods whose Services all lack a serving endpoint on any other node. */
 export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
@@ -40,7 +40,7 @@ export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> 
   return new Set(podsIn(slices).filter((uid) => !dispensable.has(uid)))
 }
 
-/** @param spared UIDs of pods that stay in it */
+/** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `spared`. */
 export async function leaveSlice(
   api: Requests,
   slice: Slice,

@@ -1,4 +1,4 @@
-/** Carries out the leader's order to give machines up (core/failover/lost-machines.ts), for as long as it holds. */
+/** Marks machines as failed in Kubernetes, until the leader's order (core/failover/lost-machines.ts) expires. */
 
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -18,11 +18,11 @@ export interface Failover {
   stop(): Promise<void>
 }
 
-/** Clients wait. And etcd is often still electing a leader, which takes k3s 5 to 10 s. */
+/** Retries are fast because clients are affected. They often fail during etcd's election (5 to 10 s in k3s). */
 const RETRY_MS = 200
-/** So many failures are no election any more. */
+/** After this many failures, an etcd election is no longer the likely cause: retries slow down, with a warning. */
 const FAILURES_QUICK = 20
-/** For a pod that was on its way to the machine, or a controller that had not heard yet. */
+/** The failover repeats at this interval, to catch newly scheduled pods and writes by controllers with stale caches. */
 const AGAIN_MS = 5_000
 const IDLE_MS = 3_600_000
 

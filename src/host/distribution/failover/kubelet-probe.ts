@@ -1,4 +1,4 @@
-/** Knocks at a machine's kubelet through the mesh. Nothing is sent: the kernel's answer is enough. */
+/** Probes a machine's kubelet port over the mesh. The probe is only a TCP handshake, and sends no data. */
 import { connect } from 'node:net'
 import { setImmediate as readSockets, setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
@@ -7,8 +7,8 @@ import { PROBE_MS } from '../../../core/base/timing.ts'
 const KUBELET_PORT = 10_250
 
 /**
- * A refused connection is an answer, too: k3s restarts there, or has no kubelet, and the pods run on. This always
- * takes PROBE_MS, in which the machine's daemon may answer as well.
+ * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because pods
+ * keep running while k3s restarts. The probe always takes PROBE_MS, which gives the machine's daemon time to reply too.
  */
 export async function isKubeletSilent(address: string, port = KUBELET_PORT): Promise<boolean> {
   let isSilent = true
@@ -26,5 +26,5 @@ export async function isKubeletSilent(address: string, port = KUBELET_PORT): Pro
   return isSilent
 }
 
-/** Other errors, such as EMFILE, are this machine's own, and prove nothing. */
+/** The errors that mean the remote machine is unreachable. Others, such as EMFILE, are local and prove nothing. */
 const SILENCE: ReadonlySet<string> = new Set(['EHOSTUNREACH', 'ETIMEDOUT'])

@@ -1,10 +1,10 @@
 /**
- * Keeps new pods off a lost machine, until its kubelet is back. The taint's value is the version of the kubelet's
- * last lease, and a label of the same name finds such Nodes.
+ * Taints a failed machine's Node, so that no pods are scheduled there until its kubelet is back. The taint's value is
+ * the resourceVersion of the kubelet's Lease. A label with the same key makes tainted Nodes selectable.
  *
- * The Node's condition Ready is left to Kubernetes. If muster set it, a newly elected controller manager would mark
- * all pods there as not ready, also a database that is reachable again; and one that ran on would mark none, also
- * where muster did not get that far.
+ * muster does not set the Node's Ready condition. If it did, a newly elected controller manager would mark all of the
+ * Node's pods as not ready, even a database that is reachable again. A controller manager that kept running would mark
+ * no pods, not even those that muster had missed.
  */
 import { LOST } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'
@@ -29,7 +29,7 @@ export async function taintAsLost(api: Requests, node: NodeObject): Promise<void
   if (lostAt(node) !== lease) await setTaint(api, node, lease)
 }
 
-/** @returns the names of the Nodes that keep their taint */
+/** Removes the failover taint from Nodes whose kubelet is back. Returns the names of the Nodes that remain tainted. */
 export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
   const still: string[] = []
   for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, { labelSelector: LOST })) {

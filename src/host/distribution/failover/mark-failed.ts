@@ -1,12 +1,12 @@
 /**
- * Tells Kubernetes that a machine is lost. Each step may be repeated, and none keeps Kubernetes from what it does by
- * itself a minute later.
+ * Marks a machine as failed in Kubernetes. Every step is idempotent, and none interferes with Kubernetes' own handling
+ * of the failure a minute later.
  *
- * The controllers may have run on that very machine, and then take a quarter of a minute to move. So muster takes
- * the pods out of their Services itself, and frees the controllers' leases.
+ * If the controllers ran on the failed machine, they take 15 s to move. muster therefore removes the machine's pods
+ * from their Services itself, and releases the controllers' leader election leases.
  *
- * The last pods of a Service stay in it. No other could take their requests, and only the kubelet would put them
- * back, which after a cable fault of 12 s may take a minute.
+ * A Service's last pods stay in the Service. No other pod could take their requests, and only the kubelet would mark
+ * them ready again, which can take a minute after a network outage of 12 s.
  */
 import type { LostMachine } from '../../../core/plan/orders.ts'
 import { nodePath } from '../kubernetes/api.ts'
@@ -29,7 +29,7 @@ import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
-/** @param isAgain Kubernetes has been told. If the kubelet has reported since, it lives, and is right. */
+/** Marks the machine as failed. A repeated call (`isAgain`) does nothing if the kubelet has renewed its Lease since. */
 export async function giveUp(
   api: Requests,
   machine: LostMachine,
@@ -37,14 +37,14 @@ export async function giveUp(
   readVolumes: ReadReplicatedVolumes = async () => [],
 ): Promise<void> {
   const node = await readObject(api, nodePath(machine.name), nodeSchema)
-  // A controller of k0s may have no Node.
+  // A k0s controller may run without a kubelet, and then has no Node.
   if (node === null) return await freeLeases(api, machine)
   if (isAgain && (await hasReportedSince(api, node))) return
   const tainting = taintAsLost(api, node)
   await all([freeLeases(api, machine), tainting, emptyNode(api, node, tainting, readVolumes)])
 }
 
-/** Like Promise.all, but nothing goes on behind the caller's back after a failure. */
+/** Works like Promise.all, but waits for every promise to settle before it rejects. */
 async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(steps)
   await Promise.all(steps)
@@ -65,13 +65,13 @@ async function emptyNode(
   const last = lastPodsOn(name, slices)
   const isLast = ({ metadata }: Pod): boolean => last.has(metadata.uid)
   const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => retire(api, pod)))
-  // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
+  // Later steps run even if earlier steps fail, because an admission webhook whose pod died may reject any of them.
   await all([
     marking,
     moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
-    // From a pod that is ready, the controller would put its endpoint back.
+    // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
     Promise.allSettled([marking]).then(() => all(slices.map((slice) => leaveSlice(api, slice, name, last)))),
-    // Without the taint, the new pods may be placed on the lost machine.
+    // Taint the Node first, or replacement pods could be scheduled on the failed machine.
     Promise.allSettled([marking, tainting]).then(() =>
       all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
     ),
@@ -81,8 +81,8 @@ async function emptyNode(
 const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
 
 /**
- * An operator asks a pod that is only not ready, and CloudNativePG's waited 30 s for that answer. So one that says so is
- * deleted first. Its object stays until the kubelet has ended it, so nothing starts on its data meanwhile.
+ * Marks a pod as not ready. A pod annotated `end-when-lost` is deleted first, because operators such as CloudNativePG
+ * wait 30 s for an unready pod to respond. The pod stays Terminating until its kubelet stops it, so its data is safe.
  */
 async function retire(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
@@ -106,8 +106,8 @@ const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
 const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
 
 /**
- * Another server takes a lease without a holder at its next try. A holder that lives would end its whole k3s, so
- * the name must be beyond doubt. It is the host name and a random part: `rack-1_5c2f…`.
+ * Releases the leader election leases that the failed machine holds, so that another server acquires them at once. The
+ * host name in the holder identity (`rack-1_5c2f…`) must match exactly, because a live k3s exits if it loses a lease.
  */
 async function freeLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
   if (hostName === null) return

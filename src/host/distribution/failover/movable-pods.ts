@@ -1,13 +1,13 @@
 /**
- * Which pods of a lost machine may start elsewhere at once. The machine may only be cut off, so its pods may still
- * run: whatever must not run twice, or has data, is left to Kubernetes and to people.
+ * Decides which pods of a failed machine can be replaced immediately. The machine may only be partitioned and still run
+ * its pods, so pods that have data or must not run twice are left to Kubernetes and the operator.
  */
 import type { Pod } from '../kubernetes/schemas.ts'
 
 export const UNREACHABLE = 'node.kubernetes.io/unreachable'
 
 const REPLACING = ['ReplicaSet', 'ReplicationController']
-/** The fields of a volume that holds nothing for longer than its pod lives. */
+/** The volume types that store no persistent data, plus the `name` field that every volume has. */
 const WITHOUT_DATA: ReadonlySet<string> = new Set([
   'name',
   'configMap',
@@ -17,7 +17,7 @@ const WITHOUT_DATA: ReadonlySet<string> = new Set([
   'emptyDir',
   'image',
 ])
-/** Kubernetes gives this toleration to every pod that has none of its own. */
+/** The `tolerationSeconds` for unreachable Nodes that Kubernetes adds to every pod by default. */
 const DEFAULT_SECONDS = 300
 
 const isRunBy = (pod: Pod, kinds: readonly string[]): boolean =>
@@ -25,7 +25,7 @@ const isRunBy = (pod: Pod, kinds: readonly string[]): boolean =>
 
 export const mayMove = (pod: Pod): boolean => isRunBy(pod, REPLACING) && mayRunElsewhere(pod.spec)
 
-/** If its claims can come along. */
+/** Whether the pod can be replaced on another machine, provided that its PersistentVolumeClaims are usable there. */
 export const mayMoveWithClaims = (pod: Pod): boolean =>
   isRunBy(pod, [...REPLACING, 'StatefulSet']) &&
   mayRunElsewhere({ ...pod.spec, volumes: pod.spec.volumes.filter((one) => !one.persistentVolumeClaim) })

@@ -1,11 +1,9 @@
 /**
- * Replaces the last pod of a Service without deleting it first, because its machine may be back before another pod
- * is ready. Without the label of its template, its ReplicaSet lets go of it and starts another, and the Service keeps it.
+ * Replaces a Service's last pod without deleting it first, because its machine may return before a new pod is ready.
+ * Removing the `pod-template-hash` label releases the pod: its ReplicaSet starts another, but the Service keeps it.
  *
- *     released ──another pod serves──▶ deleted
- *         └──────its kubelet is back──▶ its ReplicaSet has it again, and ends the pod that is not ready
- *
- * All that is needed for the second step is written on the pod, so any server can take it.
+ * The released pod is deleted once another pod serves. If its kubelet returns first, the label is restored, and the
+ * ReplicaSet deletes whichever pod is not ready. All state is stored on the pod, so any server can do this step.
  */
 import * as z from 'zod'
 import { patchObject, pathOf, type Requests, readObject } from '../kubernetes/objects.ts'
@@ -14,10 +12,10 @@ import type { Pod } from '../kubernetes/schemas.ts'
 import { lastPodsOn, readSlices } from './endpoints.ts'
 
 const TEMPLATE = 'pod-template-hash'
-/** As a label it keeps the template's hash, and as an annotation the ReplicaSet's name. */
+/** Marks a pod detached from its ReplicaSet. The label stores the template hash, the annotation the owner. */
 const RELEASED = 'muster.dev/released'
 
-/** Has the pod's controller start another one. */
+/** Makes the pod's controller create a replacement, by deleting the pod or, if `isLast`, detaching it. */
 export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
   const { labels } = pod.metadata
   if (RELEASED in labels) return
@@ -30,7 +28,7 @@ export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Prom
   })
 }
 
-/** @returns how many pods still wait */
+/** Deletes or reattaches the pods that a failover detached from their ReplicaSet. Returns how many remain. */
 export async function settleReleased(api: Requests, isBack: (node: string) => boolean): Promise<number> {
   const pods = (await listPods(api, { labelSelector: RELEASED })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
@@ -49,7 +47,7 @@ export async function settleReleased(api: Requests, isBack: (node: string) => bo
 async function giveBack(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
   const owner = pathOf('/apis/apps/v1', 'replicasets', { namespace, name: annotations[RELEASED] ?? '' })
-  // Nobody else would delete the pod of an app that was removed meanwhile.
+  // If the ReplicaSet was deleted in the meantime, nothing else would ever delete this pod.
   if ((await readObject(api, owner, z.unknown())) === null) return await deletePod(api, pod.metadata)
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {

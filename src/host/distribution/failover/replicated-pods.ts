@@ -1,7 +1,7 @@
 /**
- * Moves the pods whose data Longhorn has on other machines, too. Longhorn frees a volume when Kubernetes calls its Node
- * not ready and the pod is being deleted, which Kubernetes alone begins five minutes later. An earlier deletion would
- * gain nothing, and end a pod whose cable is about to be back.
+ * Fails over pods whose Longhorn volumes have a healthy replica on another machine. Longhorn releases a volume once the
+ * Node is NotReady and the pod is terminating; Kubernetes alone would delete the pod five minutes later. Deleting the
+ * pod before the Node is NotReady would gain nothing, and could kill it during a brief network outage.
  */
 
 import type { Requests } from '../kubernetes/objects.ts'
@@ -20,7 +20,7 @@ export async function moveReplicatedPods(
   if (candidates.length === 0) return
   const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
   const claims = new Set(elsewhere.map(({ claim }) => claim))
-  // With 0 the pod would be gone before Longhorn has seen it.
+  // With a grace period of 0, the pod would disappear before Longhorn sees it terminating.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

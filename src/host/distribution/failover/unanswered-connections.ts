@@ -1,18 +1,18 @@
 /**
- * Lets the kernel forget a connection that nobody answers after 5 s, not after two minutes.
+ * Lowers the conntrack timeout of unanswered TCP connections (SYN_SENT) from 120 s to 5 s.
  *
- * It remembers which pod it chose for a Service's client, also if that pod's machine was dead. A new connection from
- * the same port then goes there again: in 2 of 12 power cuts some requests failed half a minute later. A client that
- * repeats its SYN after the 5 s also gets another pod.
+ * Conntrack remembers the pod that was chosen for a Service connection, even if the pod's machine is dead. A new
+ * connection from the same source port goes to that pod again: in 2 of 12 power cuts, requests still failed 30 s later.
+ * With the short timeout, a SYN that is retransmitted after 5 s also reaches another pod.
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 
 const KNOB = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
-/** Any other value is a person's. */
+/** The kernel's default timeout. Any other value was set by an operator, and is left unchanged. */
 const KERNEL_SECONDS = '120'
 const SECONDS = '5'
-/** The file appears when kube-proxy has loaded the module. */
+/** The sysctl file is polled, because it exists only after kube-proxy has loaded the conntrack module. */
 const LOOK_MS = 10_000
 
 export const forgetUnansweredConnections = (isWanted: () => boolean, knob = KNOB): ControllerLoop =>
@@ -22,7 +22,7 @@ export const forgetUnansweredConnections = (isWanted: () => boolean, knob = KNOB
         await writeFile(knob, SECONDS)
       return LOOK_MS
     },
-    // In a container the file may be read-only, which costs no more than those requests.
+    // Errors are ignored: the sysctl may be read-only in a container, which only costs a few requests in a failover.
     onError: () => LOOK_MS,
     isCoalesced: true,
   })

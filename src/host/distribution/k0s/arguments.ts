@@ -1,8 +1,8 @@
 /**
- * k0s.yaml for controllers, command line and environment.
+ * Builds k0s' command line, its environment, and k0s.yaml for controllers.
  *
- * A controller without a token founds a cluster where its disk has none. So every start but the initialising
- * one has a token (rule 4), which a k0s that has joined ignores.
+ * A controller with neither data nor a join token creates a new cluster. Every start except the bootstrap therefore
+ * passes a token (rule 4). k0s ignores the token once it has joined.
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
@@ -21,7 +21,7 @@ import { K0S } from './program.ts'
 
 export const HEADER = fileHeader(K0S)
 
-/** The same on every controller, except for name and address. */
+/** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(
   order: KubernetesOrder,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
@@ -40,8 +40,8 @@ export function k0sClusterConfig(
         type: 'etcd',
         etcd: {
           peerAddress: self.address,
-          // k0s uses the loopback. By the other URL, muster on other servers asks each member for its leader;
-          // only servers have certificates for that.
+          // k0s connects to etcd on loopback. muster on other servers uses the node's address for health checks. Only
+          // servers have the necessary client certificates.
           extraArgs: {
             name: self.name,
             'listen-client-urls': clients,
@@ -58,7 +58,7 @@ export function k0sClusterConfig(
   }
 }
 
-/** k0s wants strings. */
+/** Returns etcd's heartbeat and election timeout flags as strings, which k0s requires. */
 function etcdPace(settings: KubernetesSettings): Readonly<Record<string, string>> {
   const heartbeatMs = settings.etcdHeartbeatMs ?? null
   if (heartbeatMs === null) return {}
@@ -72,9 +72,9 @@ const clientUrl = (host: string): string =>
   `https://${host.includes(':') ? `[${host}]` : host}:${ETCD_CLIENT_PORT}`
 
 /**
- * WireGuard carries only packets between machine addresses, so kube-router must encapsulate all (`full`), not
- * only those to other subnets. That costs an IP header, which its automatic MTU ignores: each full packet
- * would be fragmented. The other values are k0s' defaults, which it drops once a file has this section.
+ * Configures kube-router for the mesh. WireGuard carries only packets between node addresses, so all pod traffic must
+ * be encapsulated (`full`). The automatic MTU ignores the extra IP header, which would fragment full-size packets. The
+ * other values repeat k0s' defaults, which k0s drops if this section is present.
  */
 const kubeRouter = ({ mtu }: MachineNetwork): object => ({
   ...(mtu === null ? { autoMTU: true } : { autoMTU: false, mtu: mtu - IP_HEADER }),
@@ -89,8 +89,8 @@ const isRoutedAlone = ({ isTunnel }: MachineNetwork, version: string | null): bo
   isTunnel && releasesWith('pods-on-mesh', version) === null
 
 /**
- * Lets a worker continue through another controller. Envoy does not exist for ARMv7 (k0s: docs/nllb.md), and
- * all workers need the same kind.
+ * Configures node-local load balancing, which lets a worker fail over to another controller. Envoy is not available for
+ * ARMv7 (k0s: docs/nllb.md), and all workers must use the same type of load balancer.
  */
 function balancer({ artefacts }: KubernetesSettings, version: string | null): object {
   const isOnArm = process.arch === 'arm' || artefacts.some(({ arch }) => arch === 'arm')
@@ -101,7 +101,7 @@ function balancer({ artefacts }: KubernetesSettings, version: string | null): ob
 
 export const k0sYaml = (config: object): string => `${HEADER}\n${stringify(config, { lineWidth: 0 })}`
 
-/** @param isNew founds a cluster, and so has no token */
+/** Builds k0s' command line. With `isNew`, the join token is omitted, so that k0s creates a new cluster. */
 export function k0sArguments(order: KubernetesOrder, paths: K0sPaths, isNew: boolean): string[] {
   const { role, self, settings } = order
   const { own: args, kubelet: more } = splitKubeletArguments(settings[role].args)
@@ -123,19 +123,19 @@ export function k0sArguments(order: KubernetesOrder, paths: K0sPaths, isNew: boo
 
 export const k0sEnvironment = (order: KubernetesOrder, path: string): Readonly<Record<string, string>> => ({
   PATH: path,
-  // k0s exits on ARM without this: the etcd project does not test there.
+  // On 32-bit ARM, which etcd does not officially support, k0s exits unless this variable is set.
   ...(process.arch === 'arm' ? { ETCD_UNSUPPORTED_ARCH: 'arm' } : {}),
   ...environmentOf(order.settings, order.role),
 })
 
-/** Names of other servers wait for the next start. */
+/** Serialises the settings whose change requires a restart of k0s. The names of other servers are not among them. */
 export function restartFingerprint(order: KubernetesOrder, paths: K0sPaths, path: string): string {
   const { version, role, self } = order
   const variables = Object.entries(k0sEnvironment(order, path)).sort()
   return JSON.stringify([role, version, self.address, k0sArguments(order, paths, false), variables])
 }
 
-/** Among k0s' own flags, not the kubelet's. */
+/** Returns the last value of a k0s flag, ignoring the flags that are passed on to the kubelet. */
 const lastValue = (args: readonly string[], name: string): string | null =>
   parseFlags(splitKubeletArguments(args).own, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
     ?.value ?? null

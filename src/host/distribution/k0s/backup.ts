@@ -1,4 +1,4 @@
-/** Backups by `k0s backup` and `k0s restore`: datastore and CA keys in one archive (k0s: docs/backup.md). */
+/** Runs `k0s backup` and `k0s restore`. Their archive contains the datastore and the CA keys (k0s: docs/backup.md). */
 import { mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Digest } from '../../../core/base/ids.ts'
@@ -26,18 +26,18 @@ export async function ensureBackup(
 ): Promise<void> {
   if (readSnapshot(paths.state) === name) return
   const directory = join(paths.backups, name)
-  // An interrupted attempt leaves all that k0s was packing.
+  // Remove the temporary files that an interrupted `k0s backup` leaves behind.
   await rm(directory, { recursive: true, force: true })
   await makeDirectoryDurably(directory)
   await writeSnapshot(paths.state, name, await makeBackup(directory, binary, paths, path))
   await dropOldBackups(paths.backups)
 }
 
-/** Few: they hold k0s' images, too. */
+/** Only a few backups are kept, because each also contains k0s' container images. */
 const BACKUPS_KEPT = 2
 const MADE = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 
-/** Only those of rollouts. All others are a person's. */
+/** Deletes old backups that muster made before rollouts. Backups made by an operator are never deleted. */
 async function dropOldBackups(backups: string): Promise<void> {
   const made = namesIn(backups).filter((name) => MADE.test(name))
   const ages = await Promise.all(
@@ -65,13 +65,10 @@ export async function makeBackup(
   return join(directory, file)
 }
 
-/** Notes where a restore has moved the old data, until it has finished. */
+/** Returns the path of the file that records, during a restore, where the old data was moved. */
 const noteOf = ({ state }: K0sPaths, epoch: number): string => join(state, `restoring-${epoch}`)
 
-/**
- * Brings the old data back in place of half a backup, which has the marker of its own cluster.
- * @returns whether there was one
- */
+/** Rolls back an interrupted restore, whose partial data has the backup's marker. Returns whether there was one. */
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
   const { marker } = readData(paths)
   const epochs = namesIn(paths.state).flatMap((name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [])
@@ -86,7 +83,7 @@ export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'ge
   return isUndone
 }
 
-/** k0s needs empty directories, so the old data is moved aside, and comes back where k0s fails. */
+/** Restores a backup. `k0s restore` needs empty directories, so old data is moved aside, and put back on failure. */
 export async function restoreBackup(
   order: KubernetesOrder,
   backup: Digest,
@@ -119,7 +116,7 @@ export async function restoreBackup(
   }
   const why = await renewClusterId(paths.etcd, order)
   if (why !== null) await noteKeptClusterId(paths.state, order, why)
-  // The marker says that the restore is complete, so all else must be on the disk before it.
+  // Flush the restored data first, because writing the marker file commits the restore.
   for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })

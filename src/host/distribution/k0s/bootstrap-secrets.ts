@@ -1,7 +1,4 @@
-/**
- * Keeps the Secrets of join tokens. Every server creates missing ones; in a rotation, servers that had their
- * turn delete the old ones.
- */
+/** Maintains the Secrets of k0s' join tokens. Servers create missing Secrets, and delete old ones after a rotation. */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -17,7 +14,7 @@ const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
-  // Before its turn in a rotation, a server does not know which tokens are current.
+  // Until a token rotation reaches this server, the server does not know which tokens are current.
   if (!renews || secret === null || agentSecret === null) return
   const wanted = [
     bootstrapSecret('server', bootstrapToken('server', secret, made)),

@@ -1,4 +1,4 @@
-/** Clients of k0s, reopened when it renews its certificates. */
+/** Manages the Kubernetes and etcd clients for k0s, and recreates them when k0s renews its certificates. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -19,7 +19,7 @@ import type { ClusterCa } from './cluster-ca.ts'
 import { JOIN_PORT, type K0sPaths } from './paths.ts'
 
 interface Connections {
-  /** By address: a server has only its own, an agent those of all servers. */
+  /** API clients by server address. A server connects only to itself, and an agent to all servers. */
   readonly apis: ReadonlyMap<string, KubernetesApi>
   readonly etcd: EtcdClient | null
 }
@@ -49,7 +49,7 @@ export class K0sClients {
     return readCredentials(join(pki, 'ca.crt'), join(pki, 'admin.crt'), join(pki, 'admin.key'))
   }
 
-  /** With the kubelet's rights, through the first server that accepts them. */
+  /** Connects with the kubelet's credentials to the first API server that accepts them. */
   async kubelet(order: KubernetesOrder): Promise<KubernetesApi | null> {
     const known = await this.#kubeletCredentials(order)
     const addresses = order.role === 'server' ? [OWN] : order.members.map(({ address }) => address)
@@ -88,7 +88,7 @@ export class K0sClients {
     if (apiReady && api !== null) await ensureBootstrapSecrets(order, api)
     return {
       ...datastore,
-      // An answer proves that its certificate is of this CA.
+      // A successful TLS request proves that the running k0s uses the CA on disk.
       clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.own() : null,
       version: null,
       apiReady,
@@ -126,17 +126,14 @@ export class K0sClients {
         ? []
         : addresses.map((address) => [address, connectKubernetes(serverUrl(address), known)]),
     )
-    // etcd's certificate is for the loopback only.
+    // Verify etcd's certificate as `localhost`, because k0s issues it only for loopback.
     const connections = { apis, etcd: datastore === null ? null : connectEtcd(datastore, 'localhost') }
     this.#opened = { connections, of }
     return connections
   }
 }
 
-/**
- * `k0s restore` keeps the peer URL of the backup's machine, where joiners would look for it. The restored
- * member is alone at first.
- */
+/** Corrects the only etcd member's peer URL, since `k0s restore` keeps the URL of the machine that made the backup. */
 async function keepAddress(
   { self }: KubernetesOrder,
   etcd: EtcdClient,

@@ -1,6 +1,6 @@
 /**
- * Gets the CA certificate, by which a joiner verifies a server. The plan has only its SHA-256, and k0s shows
- * it to joined nodes only: members share it through the content store.
+ * Obtains the CA certificate with which a joining node verifies a server. The plan contains only its SHA-256, and k0s
+ * serves it only to nodes that have joined, so members share it through the content store.
  */
 
 import { createHash } from 'node:crypto'
@@ -24,19 +24,19 @@ export class ClusterCa {
     this.#library = library
   }
 
-  /** SHA-256 of k0s' certificate here. */
+  /** Returns the SHA-256 of the CA certificate in k0s' data directory, or null if there is no certificate. */
   own(): string | null {
     const text = read(join(this.#paths.pki, 'ca.crt'))
     return text === null ? null : sha256(text)
   }
 
-  /** The plan's certificate. */
+  /** Returns the path of a local CA certificate that matches the hash in the plan, or null. */
   path({ clusterId }: KubernetesOrder): string | null {
     const candidates = [join(this.#paths.pki, 'ca.crt'), this.#paths.authority]
     return candidates.find((path) => sha256(read(path) ?? '') === clusterId) ?? null
   }
 
-  /** PEM. @throws DatastoreError while it is being fetched */
+  /** Returns the CA certificate as PEM. If it is missing, this starts the download and throws a DatastoreError. */
   text(order: KubernetesOrder): string {
     const path = this.path(order)
     if (path !== null) return readFileSync(path, 'utf8')
@@ -58,7 +58,7 @@ export class ClusterCa {
     this.#library
       .ensure(artefact, { signal: abort.signal })
       .then((path) => writeIfChanged(this.#paths.authority, readFileSync(path, 'utf8'), 0o644))
-      // The next pass retries, and reports the problem.
+      // The error is ignored, because the next reconcile pass retries and reports the missing certificate.
       .catch(() => undefined)
       .finally(() => {
         if (this.#fetching?.abort === abort) this.#fetching = null

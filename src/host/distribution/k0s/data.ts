@@ -1,13 +1,13 @@
 /**
- * k0s' data on this disk:
+ * Inspects k0s' data directory, and moves old data aside. The layout is:
  *
  *     <data>/pki/muster.json            genesis and epoch, synced before k0s first starts
- *     <data>/pki/ca.key                 the cluster's CA key, of an epoch too
+ *     <data>/pki/ca.key                 the cluster's CA key, which also belongs to one epoch
  *     <data>/etcd/member/snap/db        tells k0s that it has joined (cmd/controller, needToJoin)
- *     <data>/db/state.db                SQLite of a k0s without etcd (kine): never ours
- *     <data>/kubelet.conf, kubelet/pki  the kubelet's credentials, for one cluster and through one server
+ *     <data>/db/state.db                SQLite of a k0s without etcd (kine): never created by muster
+ *     <data>/kubelet.conf, kubelet/pki  the kubelet's credentials, tied to one cluster and one server
  *     <data>/server.aside-1-1/          all of these, moved aside: epoch 1, first time
- *     <data>/etcd.aside-1-before-2/     a copy of etcd/, from before it forgot its other members for epoch 2
+ *     <data>/etcd.aside-1-before-2/     a copy of etcd/, from before the membership reset for epoch 2
  */
 import { existsSync } from 'node:fs'
 import { cp, mkdir, rename, rm } from 'node:fs/promises'
@@ -34,8 +34,8 @@ const asideName = ({ data }: K0sPaths): string => join(data, 'server')
 export const asideIn = (paths: K0sPaths): string[] => [asideName(paths), paths.etcd].flatMap(asideOf)
 
 /**
- * The marker moves last, so that an interrupted move can continue.
- * @param before gets the new path before anything moves
+ * Moves k0s' cluster data into a new directory. The marker file moves last, so that an interrupted move can resume.
+ * `before` is called with the new path before anything is moved.
  */
 export async function setAside(
   paths: K0sPaths,
@@ -51,7 +51,7 @@ export async function setAside(
   return aside
 }
 
-/** Undoes {@link setAside}, and removes the half backup that took its place. */
+/** Undoes {@link setAside}, and deletes any partially restored data at the original paths. */
 export async function takeBack(paths: K0sPaths, aside: string): Promise<void> {
   const { etcd, data, pki, kubeletConfig, kubeletPki } = paths
   const kept = { etcd, db: join(data, 'db'), 'kubelet-pki': kubeletPki, 'kubelet.conf': kubeletConfig, pki }
@@ -63,7 +63,7 @@ export async function takeBack(paths: K0sPaths, aside: string): Promise<void> {
   }
 }
 
-/** The kubelet's credentials are useless with another CA, or without their server. */
+/** Moves the kubelet's credentials aside. They stop working if the CA changes or their server is gone. */
 export async function setKubeletAside(paths: K0sPaths, given: string | null = null): Promise<void> {
   const { kubeletConfig, kubeletPki } = paths
   if (![kubeletConfig, kubeletPki].some(existsSync)) return
@@ -89,7 +89,7 @@ async function moveInto(aside: string, path: string, name = basename(path)): Pro
   await syncDirectory(dirname(path))
 }
 
-/** The kubelet's directory may be a mount: a rename across file systems fails, so the files are copied. */
+/** Renames a path, or copies and deletes it across file systems, because the kubelet's directory may be a mount. */
 async function move(from: string, to: string): Promise<void> {
   try {
     await rename(from, to)

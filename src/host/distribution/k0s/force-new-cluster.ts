@@ -1,6 +1,4 @@
-/**
- * k0s has no way out of a lost quorum: this starts its etcd alone, with --force-new-cluster, on the loopback.
- */
+/** Recovers k0s from quorum loss, for which it has no command, by running its etcd with --force-new-cluster. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -32,16 +30,16 @@ export function forceNewK0sCluster(
   return forceNewCluster(order, readData(paths), etcd, by)
 }
 
-/** k0s unpacks its etcd there. Builds without one use the system's. */
+/** Returns the etcd binary that k0s has extracted, or the system's etcd for k0s builds that embed none. */
 function programOf({ data }: K0sPaths): string {
   const own = join(data, 'bin/etcd')
   return existsSync(own) ? own : 'etcd'
 }
 
-/** etcd's metrics port: health without a certificate, and no data. */
+/** etcd's metrics listener, which serves health checks without a client certificate, and exposes no data. */
 const HEALTH_URL = 'http://127.0.0.1:2381'
 
-/** k0s' certificates keep local users out meanwhile. */
+/** Builds the flags to run etcd on loopback only. Client certificates are required, to keep local users out. */
 function aloneArguments(name: string, { etcd, pki }: K0sPaths): string[] {
   const [clients, peers] = [ETCD_CLIENT_PORT, ETCD_PEER_PORT].map((port) => urlOf('127.0.0.1', port))
   const keys = join(pki, 'etcd')
@@ -65,10 +63,7 @@ function aloneArguments(name: string, { etcd, pki }: K0sPaths): string[] {
   ]
 }
 
-/**
- * Healthy means a read through the quorum, and nobody else is reachable: the quorum is this member. A full
- * datastore passes, too, and can be mended later.
- */
+/** Whether etcd has a quorum, which without reachable peers means that it is the only member. NOSPACE is ignored. */
 async function readsAlone(): Promise<boolean> {
   try {
     const answer = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {

@@ -1,7 +1,8 @@
 /**
- * k0s, as far as it differs from k3s. Checked against github.com/k0sproject/k0s at dff90cee (August 2026).
- * Controllers join etcd as learners; before v1.35.5 as voters at once: a second one that never comes costs
- * the first its quorum.
+ * Implements the k0s-specific part of the Kubernetes backend. Checked against github.com/k0sproject/k0s at dff90cee.
+ *
+ * Controllers join etcd as learners. Before v1.35.5 they joined as voters, so the first controller lost its quorum if
+ * the second never finished joining.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -46,7 +47,7 @@ import { bootstrapToken, joinToken } from './tokens.ts'
 import { k0sWarnings } from './warnings.ts'
 
 export interface K0sOptions extends PathOptions {
-  /** For the CA certificate. */
+  /** The content store from which a joining node gets the CA certificate. */
   readonly content: ArtefactStore | null
 }
 
@@ -59,7 +60,7 @@ export function k0sDistro(options: K0sOptions): Distro {
   const tokenFor = (order: KubernetesOrder, target: string | null): string | null => {
     const secret = order.role === 'server' ? order.secret : order.agentSecret
     if (order.clusterId === null || secret === null) return null
-    // A single server joins through itself: without its data it must not found another cluster.
+    // A single server gets a token that points to itself, so that it cannot create a new cluster if its data is lost.
     const address = target ?? order.self.address
     return joinToken(
       order.role,
@@ -70,9 +71,9 @@ export function k0sDistro(options: K0sOptions): Distro {
   }
 
   /**
-   * Resets a kubelet with useless credentials: of another CA, for a server that was this machine, or expired.
-   * A kubelet renews its certificate only while it runs. One that was off for too long is refused for ever:
-   * with a `kubelet.conf`, k0s ignores the join token.
+   * Moves the kubelet's credentials aside if they are expired, belong to another CA, or point to this machine after its
+   * demotion. A kubelet renews its certificate only while running, and k0s ignores the join token if `kubelet.conf`
+   * exists, so a node that was off for too long could otherwise never rejoin.
    */
   const tidyKubelet = async (order: KubernetesOrder): Promise<void> => {
     if (order.clusterId === null) return
@@ -90,7 +91,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     setAside: (epoch) => setAside(paths, epoch),
     undoRestore: (order) => undoRestore(paths, order),
     aside: () => asideIn(paths),
-    // k0s syncs its programs, keys and certificates itself. Its containerd is like k3s'.
+    // k0s flushes its binaries, keys and certificates to disk itself. Only containerd needs configuring, as in k3s.
     async repair(version) {
       const dropIns = join(dirname(paths.config), 'containerd.d')
       if (releasesWith('containerd-2', version) === null) await writeSyncDropIn(paths.program, dropIns, 3)
@@ -131,9 +132,9 @@ export function k0sDistro(options: K0sOptions): Distro {
     observe: (order) => clients.look(order),
     hasNode,
     hasFormerToken: () => false,
-    // Joined nodes use certificates: no restart is needed.
+    // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.
     async renewToken(order) {
-      // The API server follows etcd by some seconds, or never comes with broken settings.
+      // The API server becomes ready some seconds after etcd, or never if its settings are invalid.
       const isOpen = order.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
       if (isOpen && clients.api !== null) await ensureBootstrapSecrets(order, clients.api)
       return true
@@ -142,7 +143,7 @@ export function k0sDistro(options: K0sOptions): Distro {
       const { api, etcd } = clients
       if (api === null) return []
       const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-      // k0s keeps these two objects of a removed controller (k0s: docs/remove_controller.md).
+      // k0s leaves these two objects behind when a controller is removed (k0s: docs/remove_controller.md).
       const forget = (name: string): Promise<unknown> =>
         Promise.all(
           [

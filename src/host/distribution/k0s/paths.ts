@@ -1,11 +1,11 @@
-/** Paths and ports of k0s on this machine (its pkg/config/cfgvars.go). */
+/** Defines the paths and ports that k0s uses (k0s: pkg/config/cfgvars.go). */
 import { join } from 'node:path'
 import type { KubernetesPaths, PathOptions } from '../kubernetes/paths.ts'
 import { K0S } from './program.ts'
 
-/** Controllers join through this API (k0s: docs/networking.md). */
+/** The port of the k0s API through which controllers join (k0s: docs/networking.md). */
 export const JOIN_PORT = 9443
-/** The API servers reach workers through it. */
+/** The port of the Konnectivity tunnel, through which API servers reach workers. */
 export const KONNECTIVITY_PORT = 8132
 
 export interface K0sPaths extends KubernetesPaths {
@@ -14,7 +14,7 @@ export interface K0sPaths extends KubernetesPaths {
   readonly kubeletConfig: string
   readonly kubeletPki: string
   readonly joinToken: string
-  /** The CA certificate, from another machine. */
+  /** The copy of the CA certificate that was downloaded from another machine. */
   readonly authority: string
   readonly backups: string
 }

@@ -1,3 +1,4 @@
+/** Checks the settings, address ranges and ports before k0s starts. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { reservedFlag, reservedVariable } from '../../../core/kubernetes/reserved-flags.ts'
@@ -29,10 +30,7 @@ export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): voi
     )
 }
 
-/**
- * @param run PID files of k0s' children (pkg/supervisor). They outlive a killed k0s, and the next one ends
- * them
- */
+/** Checks that k0s' ports are free, unless `run` has PID files of live children. The next k0s stops those children. */
 export async function checkPorts({ role, self }: KubernetesOrder, run = '/run/k0s'): Promise<void> {
   if (role === 'agent' || hasChildren(run)) return
   for (const port of [API_PORT, JOIN_PORT, KONNECTIVITY_PORT]) await checkPortFree('0.0.0.0', port)

@@ -1,10 +1,10 @@
 /**
- * k0s' join tokens: kubeconfigs (gzip, base64; pkg/token/joinencode.go) with a server's address, the CA
- * certificate and a bootstrap token.
+ * Creates k0s join tokens. A join token is a gzipped, base64-encoded kubeconfig (pkg/token/joinencode.go) with a
+ * server's address, the CA certificate and a bootstrap token.
  *
- * muster derives bootstrap tokens from the plan's secrets, and every server keeps their Secrets (like `k0s
- * token pre-shared`, k0s: docs/custom-ca.md). So a joiner makes its own token, for any server. A rotation
- * only replaces the Secrets: joined nodes use certificates.
+ * muster derives bootstrap tokens from the plan's secrets, and every server maintains their Secrets (like `k0s token
+ * pre-shared`, k0s: docs/custom-ca.md). A joining node can therefore create its own token for any server. A rotation
+ * only replaces the Secrets, because nodes that have joined use certificates.
  */
 import { gzipSync } from 'node:zlib'
 import { hkdf } from '@noble/hashes/hkdf.js'
@@ -16,7 +16,7 @@ import { JOIN_PORT } from './paths.ts'
 
 type Role = KubernetesOrder['role']
 
-/** `abcdef.0123456789abcdef`. The first part is public. */
+/** A Kubernetes bootstrap token, such as `abcdef.0123456789abcdef`. The ID before the dot is public. */
 export interface BootstrapToken {
   readonly id: string
   readonly secret: string
@@ -30,7 +30,7 @@ export function bootstrapToken(role: Role, secret: Uint8Array, epoch: number): B
 }
 
 export function joinToken(role: Role, address: string, ca: string, { id, secret }: BootstrapToken): string {
-  // k0s reads from this name what the token is for.
+  // k0s infers from the user name whether the token is for a controller or a worker.
   const user = role === 'server' ? 'controller-bootstrap' : 'kubelet-bootstrap'
   const kubeconfig = {
     apiVersion: 'v1',
@@ -53,11 +53,11 @@ export function joinToken(role: Role, address: string, ca: string, { id, secret 
 
 export const BOOTSTRAP_LABEL = 'muster.dev/invitation'
 
-/** As kubeadm's BootstrapTokenToSecret makes it, with the usages of pkg/token/manager.go. */
+/** Builds a bootstrap token's Secret like kubeadm's BootstrapTokenToSecret, with k0s' usages (pkg/token/manager.go). */
 export function bootstrapSecret(role: Role, token: BootstrapToken): BootstrapSecret {
   const usages =
     role === 'server'
-      ? // In its older form, too.
+      ? // Older k0s releases use the second spelling.
         ['usage-bootstrap-controller-join', 'usage-controller-join']
       : ['usage-bootstrap-authentication']
   const data = {
@@ -94,7 +94,7 @@ export interface BootstrapSecret {
 
 const DIGITS = '0123456789abcdefghijklmnopqrstuvwxyz'
 
-/** Skips bytes that would make some digits likelier. */
+/** Derives a base-36 string from the secret. It uses rejection sampling to avoid modulo bias. */
 function derive(secret: Uint8Array, purpose: string, length: number): string {
   const bytes = hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 8 * length)
   const even = [...bytes].filter((byte) => byte < 256 - (256 % DIGITS.length))

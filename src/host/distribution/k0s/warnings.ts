@@ -1,3 +1,4 @@
+/** Collects warnings about k0s: an old version, expiring certificates and outdated network settings. */
 import { join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -46,7 +47,7 @@ export async function k0sWarnings(
 
 const networkSchema = z.object({ spec: z.object({ network: z.unknown() }) })
 
-/** An update of muster does not restart k0s for new network settings. */
+/** Whether k0s.yaml has outdated network settings. This can happen because updating muster does not restart k0s. */
 async function isOutdated(
   order: KubernetesOrder,
   { config }: K0sPaths,
@@ -56,7 +57,7 @@ async function isOutdated(
   if (text === null || !text.startsWith(HEADER)) return false
   const [has, wanted] = [parse(text), k0sClusterConfig(order, context)].map((one) => {
     const { network } = networkSchema.parse(one).spec
-    // The MTU follows the mesh, and waits for the next start.
+    // Ignore the MTU, which changes with the mesh's MTU and is applied at the next start.
     return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))
   })
   return has !== wanted

@@ -1,8 +1,8 @@
 /**
- * k3s' config.yaml, command line and environment.
+ * Builds k3s' config.yaml, command line and environment.
  *
- * People's arguments go onto the command line, where k3s refuses unknown ones; in a file it would ignore
- * them. `cluster-init` is in neither: only a single start gets it (rule 4).
+ * User-supplied arguments go on the command line, where k3s rejects unknown flags; it would ignore them in a file.
+ * `cluster-init` is never persisted: it is passed only to the one start that bootstraps the cluster (rule 4).
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
@@ -24,9 +24,9 @@ export interface K3sConfigInput {
   readonly machine: MachineNetwork
   readonly target: string | null
   readonly version: string | null
-  /** Of an external datastore. Secret. */
+  /** The URL of an external datastore. It may contain a password. */
   readonly endpoint: string | null
-  /** `root` is not `/`: k3s must write nothing below /etc. */
+  /** Whether muster runs under a root directory other than `/`, so that k3s must not write to the real /etc. */
   readonly isRooted: boolean
 }
 
@@ -52,7 +52,7 @@ export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sCon
     'token-file': role === 'server' ? paths.serverToken : paths.agentToken,
     ...(target === null ? {} : { server: serverUrl(target) }),
     ...(role === 'server' ? serverPart(order, input) : {}),
-    // Where k3s offers API server, ingress and load balancers to the LAN.
+    // The external IP is the address at which k3s exposes the API server, ingress and load balancers to the LAN.
     ...(outsideAddress === null || replaceArgs || leadsAround(settings, machine)
       ? {}
       : { 'node-external-ip': [outsideAddress] }),
@@ -89,15 +89,15 @@ function serverPart(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
       ? {}
       : {
           'flannel-backend': settings.flannel,
-          // Another network plugin brings its own policies.
+          // A third-party CNI plugin enforces network policies itself.
           ...(settings.flannel === 'none' ? { 'disable-network-policy': true } : {}),
         }),
   }
 }
 
 /**
- * With `--flannel-external-ip` k3s sends pod traffic and kubelet requests to the external address: around the
- * mesh, and behind a router to nowhere. Without such an address it uses the mesh's.
+ * Whether setting an external IP would bypass the mesh. With `--flannel-external-ip`, k3s sends pod traffic and kubelet
+ * requests to that IP, which is unreachable behind NAT. Without an external IP, k3s uses the mesh address.
  */
 const leadsAround = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
   isTunnel && isFlagSet(server.args, 'flannel-external-ip')
@@ -112,21 +112,18 @@ function etcdPart(settings: KubernetesSettings, version: string | null): K3sConf
 export const sharesImages = ({ registry }: KubernetesSettings, version: string | null): boolean =>
   registry && releasesWith('registry', version) === null
 
-/** @param extra for this start alone, such as `--cluster-reset` */
+/** Builds k3s' command line. `extra` holds flags for this start only, such as `--cluster-reset`. */
 export function k3sArguments(order: KubernetesOrder, paths: K3sPaths, extra: readonly string[]): string[] {
   return [order.role, '--config', paths.config, ...order.settings[order.role].args, ...extra]
 }
 
-/**
- * Adds only PATH, even where people replace muster's variables: without it kube-proxy finds no iptables, and
- * k3s exits.
- */
+/** Builds k3s' environment. PATH is always set, because k3s exits if kube-proxy cannot find iptables. */
 export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<Record<string, string>> => ({
   PATH: path,
   ...environmentOf(order.settings, order.role),
 })
 
-/** These change with the servers and the LAN. New values wait for the next start. */
+/** Configuration keys that change with the server list or the LAN address. Changing them does not restart k3s. */
 const FOLLOWING: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
 export function restartFingerprint(
@@ -136,10 +133,10 @@ export function restartFingerprint(
 ): string {
   const kept = Object.entries(configuration).filter(([key]) => !FOLLOWING.has(key))
   const { version, settings, role, secret, agentSecret, made } = order
-  // k3s reads tokens and registries.yaml only at a start.
+  // Tokens are part of the fingerprint, because k3s reads them only at startup.
   const tokens = [secret && serverPassword(secret, made), agentSecret && agentPassword(agentSecret, made)]
   const variables = Object.entries(environment).sort()
-  // registries.yaml: an agent's config.yaml does not mention it.
+  // k3s also reads registries.yaml only at startup, and an agent's config.yaml does not reflect that setting.
   const mirrors = settings.registry ? ['registry'] : []
   return JSON.stringify([role, version, kept, settings[role].args, variables, tokens, ...mirrors])
 }

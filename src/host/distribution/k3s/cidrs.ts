@@ -1,4 +1,4 @@
-/** The CIDRs of pods and services: people's flags, else k3s' defaults. */
+/** Determines k3s' pod and service CIDRs from the user's flags, or else from k3s' defaults. */
 import { POD_RANGE, SERVICE_RANGE } from '../../../core/kubernetes/bootstrap-flags.ts'
 import { type CidrOverlap, findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import { flagValues } from './user-flags.ts'

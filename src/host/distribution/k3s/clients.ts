@@ -1,3 +1,4 @@
+/** Manages the Kubernetes and etcd clients for k3s, and recreates them when their credentials change. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -10,13 +11,13 @@ import { apiCredentials, etcdCredentials, type K3sClientset, observeAgent, obser
 import type { K3sPaths } from './paths.ts'
 import { agentPassword, serverPassword } from './tokens.ts'
 
-/** k3s' load balancer on an agent, which leads to any API server. */
+/** The port of an agent's local load balancer, which forwards to any available API server. */
 const AGENT_BALANCER_PORT = 6444
 
 const apiUrl = (role: KubernetesOrder['role']): string =>
   role === 'server' ? serverUrl('127.0.0.1') : `https://127.0.0.1:${AGENT_BALANCER_PORT}`
 
-/** With the kubelet's rights, which cover this Node only. */
+/** Connects to the API server with the kubelet's credentials, whose permissions cover only this Node. */
 export async function kubeletApi(
   paths: K3sPaths,
   role: KubernetesOrder['role'],
@@ -47,7 +48,7 @@ export class K3sClients {
     return seen
   }
 
-  /** Of joining nodes. k3s' own file comes first: the plan's may be newer. */
+  /** Returns the password with which agents join. k3s' token file takes precedence, as the plan may be ahead of k3s. */
   async #nodePassword({ agentSecret, secret, made }: KubernetesOrder): Promise<string | null> {
     const tokenFile = await readIfExists(join(this.#paths.server, 'agent-token'))
     const written = tokenFile === null ? undefined : /::node:(\S+)/.exec(tokenFile)?.[1]

@@ -1,9 +1,7 @@
 /**
- * Runs `k3s server --cluster-reset`, after a lost quorum or to restore a snapshot
- * (https://docs.k3s.io/cli/etcd-snapshot). k3s forgets all other etcd members, which join again, and exits.
- *
- * It leaves a file that forbids a second reset. muster removes it, so that an interrupted attempt can be
- * repeated.
+ * Runs `k3s server --cluster-reset` to recover from quorum loss or to restore a snapshot
+ * (https://docs.k3s.io/cli/etcd-snapshot). k3s drops all other etcd members and exits; they rejoin later. k3s leaves a
+ * flag file that blocks a second reset. muster deletes that file, so that an interrupted reset can be retried.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -30,7 +28,7 @@ import { noteRestore } from './restored-token.ts'
 import { findSnapshot } from './snapshot.ts'
 import { checkPorts } from './start-checks.ts'
 
-/** @param config without `server`: k3s does not reset a server that is to join */
+/** Resets k3s' etcd to one member. `config` must not set `server`, because k3s refuses to reset a joining server. */
 export async function resetDatastore(
   order: KubernetesOrder,
   config: K3sConfig,
@@ -40,7 +38,7 @@ export async function resetDatastore(
 ): Promise<void> {
   const { server } = paths
   const backup = order.backup === undefined ? null : await readOpenedBackup(paths.state, order.backup)
-  // A restore that was cut off may have left half of a backup.
+  // Roll back any interrupted restore, which may have left partial data.
   await undoRestore(server, readData(paths).marker, order)
   const kept = copyNameBeforeRestore(order)
   const { hasLog, marker } = readData(paths)
@@ -59,7 +57,7 @@ export async function resetDatastore(
   loop.throwIfSuperseded(order)
   await rm(join(server, 'db/reset-flag'), { force: true })
   const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`]
-  // People may log into a file, and we need the output.
+  // muster needs the output on stderr, even if the user's flags send the log to a file.
   const flags = ['--cluster-reset', '--alsologtostderr', ...how]
   const result = await runProgram(binary, k3sArguments(order, paths, flags), {
     timeoutMs: RESET_MS,
@@ -72,10 +70,10 @@ export async function resetDatastore(
     if (backup !== null) await restoreCopy(server, kept)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
-  // Without a snapshot etcd keeps its log, and there marks the former members as removed.
+  // Only a restore needs a new cluster ID. A plain reset keeps etcd's log, which marks the former members as removed.
   const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
   if (why !== null) await noteKeptClusterId(paths.state, order, why)
-  // The marker says that the restore is complete, so all else must be on the disk before it.
+  // Flush the restored data first, because writing the marker file commits the restore.
   await syncTree(server)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
@@ -83,11 +81,11 @@ export async function resetDatastore(
 }
 
 /**
- * All releases end with this line. The exit code is no help: some fail after a successful reset, and newer
- * ones exit with 0 even where they were stopped or could not save the CA keys.
+ * Whether k3s' output shows a successful reset. The exit code is unreliable: some releases fail after a successful
+ * reset, and newer releases exit with 0 even if they were interrupted or could not save the CA keys.
  */
 export const wasReset = (output: string): boolean =>
   output.includes('restart without --cluster-reset flag now')
 
-/** The server token in a backup's secrets. It encrypts the CA keys in the datastore. */
+/** The key under which a backup stores k3s' server token. That token encrypts the CA keys in the datastore. */
 export const SERVER_PASSWORD = 'server-password'

@@ -27,17 +27,16 @@ export async function writeFiles(
 }
 
 /**
- * Dated 1970, the passwd file is older than the datastore's copy, and k3s replaces it. k3s writes the file at
- * each start, but the copy only in a token rotation. If they differ, and the file is newer by 3 s, k3s does
- * not start ("newer than datastore and could cause a cluster outage"): after a new agent token, every second
- * time.
+ * Backdates k3s' passwd file to 1970, so that k3s replaces it with the datastore's copy. k3s rewrites the file at each
+ * start, but the copy only in a token rotation. If they differ and the file is 3 s newer, k3s refuses to start ("newer
+ * than datastore and could cause a cluster outage"). After an agent token change, this hits every second start.
  */
 async function letDatastoreWin(passwd: string): Promise<void> {
   const found = await stat(passwd).catch(() => null)
   if (found !== null && found.mtimeMs > 0) await utimes(passwd, 0, 0)
 }
 
-/** Tokens name the CA. Before there is one, only the initialising server has a token, and asks nobody. */
+/** Writes k3s' token files, pinned to the CA's hash. Only the first server, which creates the CA, has no hash yet. */
 async function writeTokens(order: KubernetesOrder, paths: K3sPaths): Promise<void> {
   const { role, secret, agentSecret, made, clusterId } = order
   if (role === 'server' && secret !== null) {
@@ -49,7 +48,7 @@ async function writeTokens(order: KubernetesOrder, paths: K3sPaths): Promise<voi
   }
   if (agentSecret === null) return
   const password = agentPassword(agentSecret, made)
-  // A server needs the password that agents will give. An agent also needs the CA, to verify the server.
+  // A server needs only the agents' password. An agent also needs the CA's hash, to verify the server.
   const text = role === 'agent' && clusterId !== null ? pinnedToken(clusterId, 'node', password) : password
   await writeIfChanged(paths.agentToken, `${text}\n`)
 }

@@ -1,7 +1,7 @@
 /**
- * k3s syncs none of its keys, certificates and passwords, and a start trusts each one that exists. It writes them
- * at its first start, at a renewal and at a restore; the CAs again whenever one shared file differs from the
- * datastore's copy. What is missing it makes again, or takes from the datastore. So muster takes torn files away.
+ * Discards k3s keys, certificates and passwords that a power cut has corrupted. k3s never fsyncs these files, and
+ * trusts any that exist. It writes them at the first start, at renewals and at restores, and rewrites the CAs whenever
+ * a shared file differs from the datastore's copy. k3s regenerates missing files, or reads them from the datastore.
  */
 import { createPrivateKey, randomBytes, X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -12,7 +12,7 @@ import { readIfExists } from '../kubernetes/managed-files.ts'
 import { discard, filesIn, isBlank } from '../kubernetes/power-cut/torn-files.ts'
 import type { K3sPaths } from './paths.ts'
 
-/** k3s must not be running. @returns the files that were taken away */
+/** Discards corrupt credential files and the files that depend on them. Returns their paths. k3s must be stopped. */
 export async function discardTornCredentials(paths: K3sPaths): Promise<string[]> {
   const texts = new Map<string, string>()
   for (const path of await credentialFiles(paths)) texts.set(path, (await readIfExists(path)) ?? '')
@@ -27,8 +27,8 @@ export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
   syncFiles(await credentialFiles(paths))
 
 /**
- * The servers remember the first password that a node shows, and refuse any other. k3s would show one that is
- * not on the disk yet, so muster makes it.
+ * Writes the node password durably before k3s starts. Servers accept only the first password that a node presents, and
+ * k3s would present its own before flushing it to disk.
  */
 export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<void> {
   if (existsSync(nodePassword) && !(await isBlank(nodePassword))) return
@@ -36,7 +36,7 @@ export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<vo
   await writeDurably(nodePassword, `${randomBytes(16).toString('hex')}\n`)
 }
 
-/** `name` is that of etcd's member, which announces a new one by itself. */
+/** Matches k3s' credential files. `name` holds the etcd member name, which is safe to regenerate. */
 const CREDENTIAL = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/
 
 async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<string[]> {
@@ -56,24 +56,24 @@ function isTorn(path: string, text: string): boolean {
 
 const PORT_CERTIFICATE = 'dynamic-cert.json'
 
-/** Files of `tls` that must be made again when another file is. */
+/** Maps a file in `tls` to related files. It must be regenerated if any of them is missing or corrupt. */
 const MADE_WITH: Readonly<Record<string, readonly string[]>> = {
-  // k3s writes a kubeconfig only when it signs the certificate that this names.
+  // k3s rewrites a kubeconfig only when it reissues the certificate that the kubeconfig refers to.
   'client-admin.crt': ['cred/admin.kubeconfig'],
   'client-supervisor.crt': ['cred/supervisor.kubeconfig'],
   'client-controller.crt': ['cred/controller.kubeconfig'],
   'client-scheduler.crt': ['cred/scheduler.kubeconfig'],
   'client-kube-apiserver.crt': ['cred/api-server.kubeconfig'],
   'client-k3s-cloud-controller.crt': ['cred/cloud-controller.kubeconfig'],
-  // k3s would go on showing it, even if the CA is a new one.
+  // k3s would keep serving this cached certificate, even after regenerating the CA.
   [PORT_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
 }
 
-/** The file is whole, but what belongs to it is not. */
+/** Whether an intact file must be discarded, because a related file is corrupt or its private key does not match. */
 function isStale(path: string, whole: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
   if (MADE_WITH[basename(path)]?.some((other) => !whole.has(join(server, other)))) return true
   if (!path.endsWith('.crt') || path.endsWith('-ca.crt')) return false
-  // A renewal writes the key first, and then the certificate.
+  // A renewal writes the key before the certificate, so a power cut can leave a mismatched pair.
   const key = path.replace(/crt$/, 'key')
   return whole.has(key) && !isPair(whole.get(path), whole.get(key))
 }

@@ -1,10 +1,10 @@
 /**
- * k3s' data on this disk:
+ * Inspects k3s' data directory, which has this layout:
  *
  *     <data>/server/muster.json         genesis and epoch, synced before k3s first starts
- *     <data>/server/db/etcd/member/     etcd's own
- *     <data>/server/db/state.db         SQLite of a k3s without etcd: never ours
- *     <data>/server/tls/                the cluster's CA keys, of an epoch too
+ *     <data>/server/db/etcd/member/     written by etcd
+ *     <data>/server/db/state.db         SQLite of a k3s without etcd: never created by muster
+ *     <data>/server/tls/                the cluster's CA keys, which also belong to one epoch
  *     <data>/server.aside-1-1/          moved aside: epoch 1, first time
  */
 import { existsSync } from 'node:fs'
@@ -15,7 +15,7 @@ import { readMarker } from '../marker.ts'
 import type { ServerPaths } from './paths.ts'
 
 export function readData({ server, etcd, marker }: ServerPaths): KubernetesData {
-  // k3s looks for the directory itself, even an empty one.
+  // k3s treats etcd as initialised if the `wal` directory exists, even if it is empty.
   const wal = join(etcd, 'member/wal')
   const hasLog = existsSync(wal) || namesIn(wal).length > 0
   const isPresent =

@@ -1,4 +1,4 @@
-/** People's files in config.yaml.d, which k3s merges over muster's, must not set what only muster may set. */
+/** Checks that the user's drop-ins in config.yaml.d, which override muster's config.yaml, set no reserved keys. */
 import { join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'

@@ -1,3 +1,4 @@
+/** Determines from k3s' last output why k3s exited or failed to start. */
 import {
   type CausePatterns,
   CONNECTION_REFUSED,
@@ -6,18 +7,18 @@ import {
   findExitReason,
 } from '../service/exit-reason.ts'
 
-/** The more telling first. */
+/** Log patterns and the exit causes that they indicate, with the most specific first. */
 const CAUSES: CausePatterns = [
   [/flag provided but not defined: -+\S+|unknown (?:shorthand )?flag: /, 'unknown-flag'],
-  // A start renews the certificate of this port. But a client that connects in that moment makes k3s keep the expired
-  // one in memory (dynamiclistener: loadCert). Then k3s refuses itself for ever, and never starts etcd.
+  // k3s renews its serving certificate at startup, but keeps the expired one in memory if a client connects at that
+  // moment (dynamiclistener: loadCert). k3s then rejects its own certificate forever, and never starts etcd.
   [
     /cluster at https:\/\/(?:127\.0\.0\.1|\[::1\]):6443: .*certificate has expired.* is after /,
     'expired-port',
   ],
   [/token CA hash does not match|CA cert validation failed(?!.*is not yet valid)/, 'ca-mismatch'],
   [/encrypted with different token|bootstrap data already found and/, 'token-mismatch'],
-  // Newer releases repeat the server's answer. A server also logs it for others that it refuses.
+  // Newer releases log the server's "not authorized". Skip the lines in which this server rejects another node.
   [/\b401 Unauthorized\b|(?<!response to \S+): not authorized\b/, 'token-refused'],
   [/Node password rejected|node password rejected|unable to verify password for node/, 'node-password'],
   [/duplicate node name found/, 'duplicate-name'],
@@ -26,7 +27,7 @@ const CAUSES: CausePatterns = [
   [/too many learner members/, 'learner-waits'],
   [/address already in use/, 'port-taken'],
   ...DISK_CAUSES,
-  // Some releases do not name what they looked for: "interface" alone would mislead.
+  // This must match before `interface-missing`: some releases report an outdated node IP as a missing interface.
   [/unable to initialize network policy controller: .*(?:\bip\b|address)/i, 'former-address'],
   [
     /cannot assign requested address|no such network interface|unable to find .*interface|failed to find interface/i,
@@ -43,7 +44,7 @@ const CAUSES: CausePatterns = [
   [CONNECTION_REFUSED, 'unreachable'],
 ]
 
-/** Only the last start counts: the data may have been moved aside since. */
+/** Patterns of an incomplete bootstrap. They apply only to the latest start, as older data may be gone. */
 const NEVER_BEGAN: CausePatterns = [
   [
     /no bootstrap data found in datastore|failed to read consistent index|failed to stat MVCC KV store/,
@@ -57,26 +58,26 @@ export function k3sExitReason(output: string): ExitReason {
   if (began.cause === 'never-began') return began
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
-  // A machine that is cut off logs many errors, which did not end k3s.
+  // A disconnected machine logs many non-fatal network errors, so prefer the line that actually stopped k3s.
   const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
   return isVague ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
 }
 
 const SHUTDOWN = 'Shutdown request received: '
-/** Kubernetes' controllers end the whole process when they lose their lease, with a line that is a mere error. */
+/** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
 const LAST_WORDS = /level=fatal|leaderelection lost|^panic: /i
 
-/** The first line that ends k3s. Since November 2025 it stops its components one by one, and they complain. */
+/** Returns the first fatal message. Since November 2025, k3s stops its components in turn, which logs more errors. */
 function reasonIn(last: string): string | null {
   const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || LAST_WORDS.test(line))
   if (line === undefined) return null
   const { text } = findExitReason([], line)
   if (!line.includes(SHUTDOWN)) return text
-  // The reason has quotes of its own, and may be truncated within them.
+  // The shutdown reason is quoted, and truncation may have removed the closing quote.
   return /: "(.+?)"?$/.exec(text)?.[1]?.replaceAll('\\"', '"') ?? null
 }
 
-/** k3s warns of each flag before it exits; old releases name none. */
+/** Returns the flags that k3s logged as differing between servers, or null for old releases, which do not log them. */
 function mismatched(last: string): string | null {
   const flags = [...last.matchAll(/critical configuration mismatched: ([\w-]+)/g)].map(
     ([, flag]) => `--${flag}`,
@@ -85,7 +86,7 @@ function mismatched(last: string): string | null {
 }
 
 /**
- * Releases before May 2023 run on when their etcd cannot start, such as a joiner's without a member list.
- * Another etcd may follow: k3s first starts a temporary one where it has data.
+ * Matches the log of a k3s whose etcd has stopped; releases before May 2023 keep running in that state. It does not
+ * match if etcd starts again later, because a k3s with existing data first runs a temporary etcd.
  */
 export const WITHOUT_ETCD = /"msg":"closed etcd server"(?![\s\S]*(?:"starting an etcd server"|Starting k3s))/

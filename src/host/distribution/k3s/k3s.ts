@@ -1,3 +1,4 @@
+/** Implements the k3s-specific part of the Kubernetes backend. */
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
@@ -62,7 +63,7 @@ export function k3sDistro(options: K3sOptions): Distro {
   const paths = k3sPaths(options)
   const clients = new K3sClients(paths)
   const departed = new DepartedNodes({
-    // k3s removes the member of a deleted Node itself, and a learner that makes no progress for five minutes.
+    // k3s itself removes the etcd member of a deleted Node, and any learner that makes no progress for five minutes.
     removalMs: MEMBER_REMOVAL_MS,
     evictMs: EVICT_AFTER_MS,
     unstartedMs: null,
@@ -79,7 +80,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     const api = clients.current?.api ?? null
     const isPersons = isFlagSet(settings[role].args, 'node-external-ip')
     if (api === null || self === null || config === null || isPersons) return
-    // The next poll retries.
+    // Errors are ignored, because the next poll retries.
     await setExternalIp(self, externalIpIn(config), api).catch(() => false)
   }
   const correctInternalIp = async (
@@ -114,16 +115,16 @@ export function k3sDistro(options: K3sOptions): Distro {
     }),
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
     async warnings(order, { version, machine }) {
-      // The file stays when a person switches to another network plugin.
+      // Check the setting first, because flannel's configuration file remains after a switch to another CNI plugin.
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
-      // Restarting a server is for a person to time: others may have lost their pod network, too.
+      // Servers are not restarted automatically: several may have lost their pod network at once, risking the quorum.
       const isForPerson = podNetwork.isLost && order.role === 'server'
       return isForPerson ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
     isPodNetworkLost: () => podNetwork.isLost,
-    // k3s serves its CA to everybody.
+    // No files need to be shared, because k3s serves its CA certificate without authentication.
     sharedFiles: () => [],
     isReachable: (address) => answersPing(serverUrl(address)),
     async observe(order) {
@@ -131,11 +132,10 @@ export function k3sDistro(options: K3sOptions): Distro {
       await correctInternalIp(order, observed.self)
       await updateExternalIp(order, observed.self)
       const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null
-      // The next poll retries.
+      // Errors are ignored, because the next poll retries.
       await nameServers.follow(order.self.name, api).catch(() => undefined)
       if (!isRestoreUnfinished(paths, order)) return observed
-      // Nobody can join with the plan's token until `renewToken` finishes the restore, so the datastore does
-      // not count as founded.
+      // Report no cluster ID until `renewToken` finishes the restore, because no node can join with the plan's token.
       return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
     },
     hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),

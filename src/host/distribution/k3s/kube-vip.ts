@@ -1,6 +1,6 @@
 /**
- * kube-vip moves one address of the LAN between the servers. muster removes its manifest again, but what k3s
- * has applied stays until a person deletes it.
+ * Writes the manifest for kube-vip, which moves a virtual LAN IP between the servers. If kube-vip is disabled, muster
+ * removes the manifest, but the objects that k3s has applied remain until an operator deletes them.
  */
 import { join } from 'node:path'
 import { stringify } from 'yaml'
@@ -39,7 +39,7 @@ function textOf(kubevip: Kubevip, kubeconfig: string, lanInterface: string | nul
 const NAME = 'kube-vip'
 const META = { name: NAME, namespace: 'kube-system' } as const
 
-/** Without an interface kube-vip takes that of the default route. */
+/** Builds the kube-vip container. If no interface is given, kube-vip uses the interface of the default route. */
 function container(kubevip: Kubevip, networkInterface: string | null): object {
   const env = {
     vip_arp: 'true',
@@ -62,8 +62,7 @@ function container(kubevip: Kubevip, networkInterface: string | null): object {
     args: ['manager'],
     env: [
       ...Object.entries(env).map(([name, value]) => ({ name, value })),
-      // Holder of the lease, by default the host name: where all machines are called `localhost`, each takes
-      // itself for the holder.
+      // The lease identity defaults to the host name. If all hosts were `localhost`, each would act as the leader.
       { name: 'vip_nodename', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } },
     ],
     securityContext: { capabilities: { add: ['NET_ADMIN', 'NET_RAW'] } },

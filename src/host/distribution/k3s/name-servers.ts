@@ -1,9 +1,8 @@
 /**
- * Gives pods the LAN's name servers, if the machine learnt them only after k3s had started: after a power cut the
- * router may boot last.
+ * Gives pods the LAN's DNS servers if the machine learns them after k3s has started, as when the router boots last.
  *
- * k3s chooses the kubelet's resolver file once. Without a usable one it writes its own, with Google's servers. The
- * kubelet reads that file for each new pod, so muster corrects it, and k3s need not restart. CoreDNS must.
+ * k3s chooses the kubelet's resolv.conf once at startup. If none is usable, it generates a file with Google's servers.
+ * The kubelet rereads that file for each new pod, so muster corrects the file and restarts only CoreDNS.
  */
 import { join } from 'node:path'
 import ipaddr from 'ipaddr.js'
@@ -11,7 +10,7 @@ import type { KubernetesApi } from '../kubernetes/api.ts'
 import { readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { HEADER } from './arguments.ts'
 
-/** In k3s' order. The second has the servers behind systemd-resolved's stub. */
+/** The host's resolver files, in the order k3s tries them. The second lists systemd-resolved's upstream servers. */
 const OF_MACHINE = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf']
 const UNUSABLE_IN_PODS = ['loopback', 'linkLocal', 'multicast', 'broadcast', 'unspecified']
 
@@ -26,8 +25,8 @@ export class PodNameServers {
   }
 
   /**
-   * @param api null while this node is not ready
-   * @throws KubernetesApiError; the next call tries again
+   * Updates the pods' resolv.conf, and evicts the node's CoreDNS pods if needed. `api` is null while the Node is not
+   * ready. After a KubernetesApiError, the next call retries.
    */
   async follow(node: string, api: Pick<KubernetesApi, 'pods' | 'evict'> | null): Promise<void> {
     await this.#correctFile()
@@ -43,7 +42,7 @@ export class PodNameServers {
     const path = join(this.#etc, 'resolv.conf')
     const before = await readIfExists(path)
     if (before === null) return
-    // The file may be left from an earlier start. Releases that give the kubelet only flags do not tell.
+    // Skip a leftover file that the kubelet does not use. Releases without a kubelet config file cannot be checked.
     const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
     if (kubelet?.includes(path) === false) return
     for (const file of OF_MACHINE) {

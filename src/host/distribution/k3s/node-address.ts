@@ -1,10 +1,10 @@
 /**
- * Corrects the InternalIP of Nodes: k3s exits where no interface has it, before its cloud controller corrects
- * it, 15 s after a start. A restored datastore holds old addresses, which other machines may have now.
+ * Corrects the InternalIP of Nodes. k3s exits if no interface has that IP, and its cloud controller would correct it
+ * only 15 s after startup. A restored datastore contains old addresses, which may now belong to other machines.
  */
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode, nodePath } from '../kubernetes/api.ts'
 
-/** The cloud controller reads these. The kubelet writes the second, and both must agree. */
+/** The Node annotations that k3s' cloud controller reads. The kubelet writes the second, and both must agree. */
 const NOTED = 'k3s.io/internal-ip'
 const PROVIDED = 'alpha.kubernetes.io/provided-node-ip'
 const NOWHERE = '0.0.0.0'
@@ -19,7 +19,7 @@ export async function setInternalIp(node: KubernetesNode, address: string, api: 
   return true
 }
 
-/** Until the kubelet reports an address. The cloud controller leaves the Node alone meanwhile. */
+/** Clears the Node's addresses. The cloud controller then ignores the Node until its kubelet reports an address. */
 export async function clearAddress(node: KubernetesNode, api: Api): Promise<void> {
   await patchStatus(node, { [PROVIDED]: NOWHERE }, null, api)
 }

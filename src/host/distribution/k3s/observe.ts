@@ -1,3 +1,4 @@
+/** Polls the local k3s for the state of its etcd, API server and Nodes. */
 import { get } from 'node:http'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -11,7 +12,7 @@ import type { K3sPaths } from './paths.ts'
 import { cacerts } from './supervisor-api.ts'
 import { caHash } from './tokens.ts'
 
-/** k3s appends eight random characters to the node's name. */
+/** Returns the node name of an etcd member, by removing the eight random characters that k3s appends. */
 const nodeOfMember = (name: string): string => name.replace(/-[0-9a-f]{8}$/, '')
 
 export async function etcdCredentials({
@@ -25,10 +26,10 @@ export async function etcdCredentials({
   )
 }
 
-/** Answers from etcd's first moment on. Since etcd 3.6. */
+/** etcd's readiness endpoint (3.6 and later), which responds even before etcd serves clients. */
 const HEALTH = 'http://127.0.0.1:2381/readyz'
 
-/** For a member that serves no clients yet; null where it does not read through its quorum. */
+/** Returns the role of a local etcd member that does not serve clients yet, or null if a linearizable read fails. */
 async function earlyStanding(): Promise<'voter' | 'learner' | null> {
   const [votes, reads] = await Promise.all(['non_learner', 'linearizable_read'].map(statusOf))
   if (reads !== 200) return null
@@ -43,7 +44,7 @@ const statusOf = (check: string): Promise<number | null> =>
     }).on('error', () => resolve(null))
   })
 
-/** The administrator's on a server, the kubelet's on an agent; null until k3s has made them. */
+/** Reads the administrator's credentials on a server, or the kubelet's on an agent. Null until k3s has created them. */
 export function apiCredentials(
   paths: K3sPaths,
   role: KubernetesOrder['role'],
@@ -63,7 +64,7 @@ export function apiCredentials(
 }
 
 export interface K3sClientset {
-  /** The supervisor here; its certificate is not verified. */
+  /** An unauthenticated client for the local k3s supervisor. It does not verify the server certificate. */
   readonly anonymous: KubernetesApi
   readonly api: KubernetesApi | null
   readonly etcd: EtcdClient | null
@@ -81,10 +82,10 @@ export async function observeServer(
       ? null
       : observeEtcd(order, etcd, nodeOfMember, isStarting ? earlyStanding : undefined),
   ])
-  // An API server that waits for its etcd never answers, and this joiner would be promoted late.
+  // Skip the API server while etcd is starting: the request would hang, and delay this learner's promotion.
   if (datastore?.isEarly === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
   const isReady = (await api?.isHealthy('/readyz')) ?? false
-  // A starting k3s refuses each request on a new connection: one request is enough.
+  // Skip further requests while k3s is starting, because each would open a new connection only to be rejected.
   const asked = isStarting && !isReady ? null : api
   const [isSupervising, version, nodes] = await Promise.all([
     password === null || asked === null ? password === null : isSupervised(asked, password),
@@ -106,10 +107,7 @@ export async function observeServer(
   }
 }
 
-/**
- * Whether others can join through this server. Old releases forward the request to the API server, which
- * answers 404.
- */
+/** Whether k3s' supervisor is ready for nodes to join. Old releases lack this endpoint, so HTTP 404 counts as ready. */
 async function isSupervised(api: KubernetesApi, password: string): Promise<boolean> {
   try {
     await api.request('GET', '/v1-k3s/readyz', null, { user: 'node', password })

@@ -1,3 +1,4 @@
+/** Defines the paths of k3s' data, configuration and token files. */
 import { join } from 'node:path'
 import type { KubernetesPaths, PathOptions } from '../kubernetes/paths.ts'
 import { K3S } from './program.ts'

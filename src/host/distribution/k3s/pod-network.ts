@@ -1,9 +1,9 @@
 /**
- * Notices when pods lose the network to other machines, while the node stays ready. With the mesh interface,
- * the kernel removes flannel's VXLAN device, or with `host-gw` its routes.
+ * Detects that pods can no longer reach other machines although the Node is still Ready. When the mesh interface is
+ * deleted, the kernel also removes flannel's VXLAN device, or its routes with `host-gw`.
  *
- * Since 0.27.4 (k3s of November 2025) flannel makes the device again; without IPv6 it panics, and muster
- * restarts k3s. Earlier releases make it only at a start, and no release restores routes.
+ * Since 0.27.4 (k3s of November 2025), flannel recreates the device; without IPv6 it panics, and muster restarts k3s.
+ * Earlier releases create the device only at startup, and no release restores the routes.
  */
 import { readFileSync, statSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -13,12 +13,12 @@ import { isZero, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-
 import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 
 const DEVICE = 'flannel.1'
-/** A restarted k3s makes the network within seconds, and flannel retries every 30 s. */
+/** How long the pod network may be missing. k3s creates it within seconds of a restart; flannel retries every 30 s. */
 const PATIENCE_MS = 45_000
-/** For a k3s that ran already: the machine may have just booted. */
+/** A longer timeout for a k3s that was running before the daemon started, because the machine may have just booted. */
 const FOUND_PATIENCE_MS = 120_000
 
-/** `vxlan`, `host-gw` and others; null with another network plugin. */
+/** flannel's backend, such as `vxlan` or `host-gw`. It is null if another CNI plugin is in use. */
 export type FlannelBackend = string | null
 
 const netConf = z.object({ Backend: z.object({ Type: z.string() }) })
@@ -26,8 +26,7 @@ const netConf = z.object({ Backend: z.object({ Type: z.string() }) })
 export function readFlannelBackend(agentDirectory: string): FlannelBackend {
   try {
     const path = join(agentDirectory, 'etc/flannel/net-conf.json')
-    // k3s writes both files at each start, this one first. An older one is from before a person switched the
-    // plugin.
+    // k3s writes the kubeconfig before flannel's file at each start. An older flannel file predates a CNI switch.
     const startedAt = statSync(join(agentDirectory, 'kubelet.kubeconfig')).mtimeMs
     if (statSync(path).mtimeMs < startedAt) return null
     return netConf.parse(JSON.parse(readFileSync(path, 'utf8'))).Backend.Type
@@ -37,10 +36,10 @@ export function readFlannelBackend(agentDirectory: string): FlannelBackend {
 }
 
 export class PodNetwork {
-  /** This run of k3s has made the network; null for an adopted k3s. */
+  /** Whether the current k3s process has set up the pod network. Null if k3s was running before the daemon started. */
   #isMade: boolean | null = null
   #goneAt: number | null = null
-  /** The interface on which it was last seen. */
+  /** The ifindex that the mesh interface had when the pod network was last seen. */
   #index: string | null = null
   isLost = false
 
@@ -50,7 +49,7 @@ export class PodNetwork {
     this.isLost = false
   }
 
-  /** @param through the mesh interface */
+  /** Updates `isLost` from the current state of flannel's device or routes. `through` names the mesh interface. */
   check(
     backend: FlannelBackend,
     through: string | null,
@@ -65,19 +64,19 @@ export class PodNetwork {
       this.isLost = false
       return
     }
-    // Without other nodes there are no routes.
+    // With `host-gw`, a single node has no routes, so missing routes matter only if the mesh interface was recreated.
     const isThere = isSeen || (backend === 'host-gw' && index === this.#index)
     if (isSeen) this.#index = index
     if (isThere && through !== null) this.#isMade = true
     this.#goneAt = isThere || through === null ? null : (this.#goneAt ?? now)
     const patienceMs = this.#isMade === null ? FOUND_PATIENCE_MS : PATIENCE_MS
-    // Routes must have been seen once.
+    // For a k3s that was already running, expect a VXLAN device, but expect routes only after seeing them once.
     const isMade = this.#isMade ?? backend === 'vxlan'
     this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= patienceMs
   }
 }
 
-/** True for backends that cannot lose their network. */
+/** Whether flannel's VXLAN device or `host-gw` routes exist. Other backends are unaffected, and always return true. */
 function isOn(backend: FlannelBackend, through: string | null): boolean {
   if (backend === 'vxlan') return networkInterfaces()[DEVICE] !== undefined
   if (backend !== 'host-gw') return true

@@ -1,3 +1,4 @@
+/** Describes the k3s binary: its service names, its version output and its release file names. */
 import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
 import { k3sExitReason, WITHOUT_ETCD } from './exit-reason.ts'
 
@@ -8,10 +9,10 @@ export const K3S: ProgramInfo = {
   services: { server: 'k3s', agent: 'k3s-agent' },
   unitType: { server: 'notify', agent: 'exec' },
   versionArguments: ['--version'],
-  // k3s calls itself like its file, such as `k3s-v1.33`. `+k3s` tells it from other programs.
+  // k3s prints its file name, such as `k3s-v1.33`, so a renamed binary is recognised by the `+k3s` version suffix.
   versionPattern:
     /^(?:k3s|\S{1,255}(?= version v[^\s+]{1,64}\+k3s)) version (v\d{1,4}\.\d{1,4}\.\d{1,4}[A-Za-z0-9.+-]{0,64})(?:\s|$)/m,
-  // Almost any command makes k3s unpack itself, so it must know the directory first. For that it ignores --config.
+  // Almost every k3s command extracts the binary's contents into the data directory, and ignores --config for that.
   environment: ({ data }) => ({ K3S_DATA_DIR: data }),
   releaseName: (architecture) =>
     architecture === 'amd64' ? 'k3s' : `k3s-${architecture === 'arm' ? 'armhf' : architecture}`,

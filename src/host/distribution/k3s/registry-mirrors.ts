@@ -1,7 +1,4 @@
-/**
- * Lets nodes pull images from each other, by k3s' own registry. It shares only images of registries that
- * `registries.yaml` lists as mirrors.
- */
+/** Writes registries.yaml so that nodes pull images from each other. k3s shares images only for listed mirrors. */
 import { isAlias, isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
@@ -20,7 +17,7 @@ export async function writeMirrors(
   const text = await readIfExists(registries)
   if (text !== null && !isOurs(text)) return
   if (!sharesImages(settings, version)) await removeManagedFile(registries, isOurs)
-  // An empty entry: k3s asks the other nodes, then the registry itself.
+  // With an empty mirror entry, k3s tries the other nodes first, and then the upstream registry.
   else await writeIfChanged(registries, `${HEADER}\n${stringify({ mirrors: { '*': {} } })}`)
 }
 
@@ -28,7 +25,7 @@ export async function mirrorsMissing(registries: string): Promise<HostProblem | 
   const text = await readIfExists(registries)
   if (text === null) return null
   const document = parseDocument(text, { uniqueKeys: false })
-  // k3s says itself what is wrong with a file that is no YAML.
+  // Invalid YAML is not reported here, because k3s reports it.
   if (document.errors.length > 0) return null
   const found = document.get('mirrors', true)
   const mirrors = isAlias(found) ? found.resolve(document) : found

@@ -1,9 +1,8 @@
 /**
- * Finishes a restore. The datastore's old node passwords and addresses are cleared before anybody joins, and
- * each kubelet sets new ones.
+ * Finishes a k3s restore. Old node passwords and addresses are cleared before any node joins; kubelets set new ones.
  *
- * A backup's server token encrypts the CA keys in it. So k3s starts with that token, and gets the plan's once
- * it runs. After a power cut right then, k3s may have either: where it refuses one, it gets the other.
+ * The CA keys in a backup are encrypted with the backup's server token. k3s therefore starts with that token, and is
+ * then rotated to the plan's token. After a power cut during the rotation either may be valid, so muster tries both.
  */
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -23,11 +22,11 @@ import { passwordOf, serverPassword } from './tokens.ts'
 
 const formerSchema = z.strictObject({
   version: z.literal(1),
-  /** Of the restore. In any other epoch the file is stale. */
+  /** The datastore epoch that the restore created. In any other epoch, this file is stale. */
   epoch: z.number().int().min(1),
-  /** Null for a snapshot, which has the plan's token. */
+  /** The backup's server password. It is null for a local k3s snapshot, which already uses the plan's token. */
   password: z.string().nullable(),
-  /** k3s starts with this password, not with the plan's. */
+  /** Whether k3s is started with the backup's password instead of the plan's. */
   isTold: z.boolean(),
 })
 type RestoreNote = z.infer<typeof formerSchema>
@@ -50,7 +49,7 @@ export async function noteRestore(paths: K3sPaths, { epoch }: Of, password: stri
   await writeDurably(pathIn(paths), textOf({ version: 1, epoch, password, isTold: true }))
 }
 
-/** @throws DatastoreError where this k3s cannot rotate tokens: no other server could join */
+/** Throws a DatastoreError if the backup has another token and k3s is too old to rotate it, so no server could join. */
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readStarted(paths.state)?.k3s ?? null
   const releases = releasesWith('token-rotation', version)

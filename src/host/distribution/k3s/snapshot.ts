@@ -1,4 +1,4 @@
-/** Snapshots before a rollout, by `k3s etcd-snapshot`. The plan names them. */
+/** Takes an etcd snapshot with `k3s etcd-snapshot` before a rollout, under the name that the plan specifies. */
 import { mkdir, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { runProgram } from '../../base/run-program.ts'
@@ -14,13 +14,13 @@ export async function ensureSnapshot(
   path: string,
 ): Promise<void> {
   if (readSnapshot(paths.state) === name) return
-  // k3s creates this directory only where no flag names one.
+  // k3s does not create the snapshot directory if it is given by a flag.
   await mkdir(directoryOf(paths), { recursive: true, mode: 0o700 })
-  // Else a person's --etcd-snapshot-dir would count. All releases know this flag as --dir.
+  // Override any --etcd-snapshot-dir that the user has set. All releases accept that flag as --dir.
   const where = ['--data-dir', paths.data, '--dir', directoryOf(paths)]
   const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...where], {
     timeoutMs: SNAPSHOT_MS,
-    // Our config.yaml may say `server: https://another`, and the command would ask that one.
+    // Ignore config.yaml: its `server` key would send the command to another server.
     env: { PATH: path, K3S_CONFIG_FILE: '/dev/null', K3S_DATA_DIR: paths.data },
     isEnvWhole: true,
   })
@@ -51,6 +51,6 @@ async function newestOf(name: string, paths: KubernetesPaths): Promise<string | 
   return file === undefined ? null : join(directory, file)
 }
 
-/** k3s appends node name and time, and an extension where it compresses. */
+/** Whether the file is the named snapshot. k3s appends the node name, a timestamp and, if compressed, an extension. */
 export const isSnapshotNamed = (file: string, name: string): boolean =>
   file === name || file.startsWith(`${name}-`)

@@ -1,3 +1,4 @@
+/** Checks the settings, address ranges and ports before k3s starts. */
 import { reservedFlag, reservedVariable } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { checkPortFree } from '../free-port.ts'

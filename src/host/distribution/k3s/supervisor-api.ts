@@ -1,10 +1,10 @@
-/** k3s' supervisor API, on the API server's port: CA, tokens, node passwords. */
+/** Calls k3s' supervisor API, which shares the API server's port, to manage the CA, tokens and node passwords. */
 import { connectKubernetes, type KubernetesApi, secretPath } from '../kubernetes/api.ts'
 
-/** Trust it only from this machine itself. */
+/** Fetches k3s' CA certificates. The connection is unverified, so trust the result only over loopback. */
 export const cacerts = (api: KubernetesApi): Promise<string> => api.request('GET', '/cacerts')
 
-/** Each server uses the new token from its next start on. */
+/** Rotates k3s' server token. Each server uses the new token after its next restart. */
 export async function rotateToken(
   api: Pick<KubernetesApi, 'request'>,
   password: string,

@@ -1,14 +1,11 @@
-/**
- * Gives the datastore its new token, when it is this server's turn. Like `k3s token rotate`, but the process
- * list never shows the token.
- */
+/** Rotates k3s' server token in this server's rollout step. Unlike `k3s token rotate`, it hides tokens from `ps`. */
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { tokenNotRotated } from '../kubernetes/problems/kubernetes-problems.ts'
 import { rotateToken } from './supervisor-api.ts'
 import { serverPassword } from './tokens.ts'
 
-/** @returns false where k3s must restart to use the new token */
+/** Rotates the server token if needed. Returns false if k3s must restart to use the new token. */
 export async function ensureNewToken(
   order: KubernetesOrder,
   api: Pick<KubernetesApi, 'request'>,
@@ -26,7 +23,7 @@ export async function ensureNewToken(
   return false
 }
 
-/** With an external datastore k3s answers 400, which is a yes, too. */
+/** Whether k3s accepts the server password. With an external datastore, HTTP 400 also means that it was accepted. */
 export async function acceptsPassword(
   api: Pick<KubernetesApi, 'request'>,
   password: string,

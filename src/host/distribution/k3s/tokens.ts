@@ -1,6 +1,6 @@
 /**
- * k3s' tokens, derived from the plan's secrets for each epoch. The server password also encrypts the CA keys
- * in the datastore, so all servers have the same.
+ * Derives k3s' tokens from the plan's secrets and the datastore epoch. All servers share one server password, because
+ * it also encrypts the CA keys in the datastore.
  */
 import { createHash, X509Certificate } from 'node:crypto'
 import { hkdf } from '@noble/hashes/hkdf.js'
@@ -14,15 +14,15 @@ export function agentPassword(agentSecret: Uint8Array, epoch: number): string {
   return derive(agentSecret, `k3s agent token ${epoch}`)
 }
 
-/** The full form, with which k3s talks only to servers of this CA. */
+/** Builds a token in k3s' secure format, with which k3s connects only to servers that use the given CA. */
 export const pinnedToken = (caHash: string, user: 'server' | 'node', password: string): string =>
   `K10${caHash}::${user}:${password}`
 
 export const passwordOf = (token: string): string => token.trim().split(':').at(-1) ?? ''
 
 /**
- * As in a token: the hash of the root that the first certificate leads to, so that intermediates can be
- * renewed. With a single certificate, or without such a root, that of the file.
+ * Computes the CA hash for a k3s token. For a certificate chain it hashes the root, so that intermediates can be
+ * renewed. For a single certificate, or a chain without a root, it hashes the whole file.
  */
 export function caHash(pem: string): string | null {
   const certificates = [...pem.matchAll(/-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g)]

@@ -1,3 +1,4 @@
+/** Collects warnings about k3s: an old version, expiring certificates and missing registry mirrors. */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
@@ -14,7 +15,7 @@ export async function k3sWarnings(
   paths: K3sPaths,
   version: string | null,
 ): Promise<HostProblem[]> {
-  // People may name another file.
+  // The user can point k3s at another registries file with --private-registry.
   const registries = flagValues(settings[role].args, 'private-registry').at(-1) ?? paths.registries
   const mirrors = settings.registry ? await mirrorsMissing(registries) : null
   const certificate =

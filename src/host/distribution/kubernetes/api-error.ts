@@ -5,7 +5,7 @@ export class KubernetesApiError extends Error {
     | 'MUSTER_E_KUBERNETES_UNREACHABLE'
     | 'MUSTER_E_KUBERNETES_REFUSED'
     | 'MUSTER_E_KUBERNETES_MALFORMED'
-  /** Null unless refused. */
+  /** The HTTP status code, or null if the server was unreachable or its response was malformed. */
   readonly status: number | null
 
   constructor(

@@ -1,4 +1,4 @@
-/** A client of the Kubernetes API, and of what shares its port. kubectl would be a process for each poll. */
+/** Implements a client for the Kubernetes API and k3s' supervisor API. kubectl would need a process for each poll. */
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { Agent, get } from 'node:https'
@@ -36,30 +36,30 @@ export interface KubernetesNode {
   readonly taints: readonly Taint[]
 }
 
-/** Methods throw KubernetesApiError. */
+/** A client for one API server. Failed requests throw a KubernetesApiError. */
 export interface KubernetesApi {
   request(method: string, path: string, body?: object | null, user?: HttpsRequest['user']): Promise<string>
   isHealthy(path: string, user?: HttpsRequest['user']): Promise<boolean>
   version(): Promise<string>
   nodes(): Promise<KubernetesNode[]>
   node(name: string): Promise<KubernetesNode | null>
-  /** A merge patch, which replaces `spec.taints` as a whole. */
+  /** Applies a JSON merge patch to a Node. Lists such as `spec.taints` are replaced as a whole. */
   patchNode(name: string, patch: object): Promise<void>
-  /** A kubelet may list only its own pods. */
+  /** Lists the pods on one Node. With a kubelet's credentials, only the kubelet's own Node is allowed. */
   pods(node: string): Promise<Pod[]>
-  /** @returns why it stays, such as its disruption budget; null where it is leaving or gone */
+  /** Evicts a pod. Returns the reason for a refusal, such as a disruption budget, or null if it is evicted or gone. */
   evict(pod: PodReference): Promise<string | null>
   deleteNode(name: string): Promise<boolean>
   delete(path: string): Promise<boolean>
   /**
-   * Yields the changes of the list at `path` after its `resourceVersion`. It never throws, but ends if the
-   * server refuses, ends the watch or is silent for long. The caller then lists again, which reports a fault.
+   * Watches the collection at `path`, starting after `resourceVersion`. It never throws: it ends on an error, an idle
+   * timeout or a close by the server. The caller then lists the collection again, which reports any lasting error.
    */
   watch(path: string, resourceVersion: string, signal: AbortSignal): AsyncGenerator<WatchEvent, void>
   close(): void
 }
 
-/** @param credentials null: the server is not verified, so send nothing secret */
+/** Creates an API client. Without `credentials`, the server's certificate is not verified, so send no secrets. */
 export function connectKubernetes(url: string, credentials: ClientCredentials | null): KubernetesApi {
   const agent = new Agent({
     keepAlive: true,
@@ -118,7 +118,7 @@ export const secretPath = (namespace: string, name = ''): string =>
   `/api/v1/namespaces/${namespace}/secrets${name === '' ? '' : `/${encodeURIComponent(name)}`}`
 export const nodePath = (name: string): string => `/api/v1/nodes/${encodeURIComponent(name)}`
 
-/** The list of a thousand Nodes with their images has 20 MB. */
+/** The size limit for a response. For comparison, 1,000 Nodes with their image lists take 20 MB. */
 const ANSWER_MAX_BYTES = 32 * 1024 * 1024
 
 async function exchange(
@@ -140,10 +140,10 @@ async function exchange(
   }
 }
 
-/** A connection that a cut line has left open looks like a list without changes. */
+/** The idle timeout of a watch. After a network failure, a half-open connection looks like a watch without events. */
 const WATCH_SILENCE_MS = 30_000
 
-/** An event of the type ERROR, such as for a version that is too old, does not fit, and so ends the watch. */
+/** Parses a watch event. An ERROR event, such as for an expired resourceVersion, fails to parse and ends the watch. */
 const watchEventSchema = z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: z.unknown() })
 type WatchEvent = z.infer<typeof watchEventSchema>
 
@@ -160,7 +160,7 @@ async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGene
     if (incoming.statusCode !== 200) return
     for await (const line of pipe(incoming, bounded, textLines)) yield parseResponse(watchEventSchema, line)
   } catch {
-    // Every fault has the same cure as the regular end.
+    // Errors are ignored, because the caller lists again whenever the watch ends.
   } finally {
     outgoing.destroy()
   }

@@ -1,4 +1,4 @@
-/** What differs between k3s and k0s. It keeps no state but its open connections. */
+/** Defines the interface for everything that differs between k3s and k0s. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { DataState } from '../marker.ts'
@@ -13,73 +13,73 @@ import type { RemovedNode } from './nodes/departed-nodes.ts'
 import type { KubernetesPaths } from './paths.ts'
 import type { InstalledProgram } from './program/program.ts'
 
-/** A server's CA keys are part of its data. */
+/** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */
 export interface KubernetesData extends DataState {
-  /** The program knows that its member was removed, and would join as a new one by itself. */
+  /** Whether k3s has recorded that its etcd member was removed. It would then rejoin as a new member on its own. */
   readonly isTombstone: boolean
 }
 
 export interface StartContext {
   readonly machine: MachineNetwork
-  /** To join, or to run through. */
+  /** The address of the server that this node joins or connects through. */
   readonly target: string | null
   readonly version: string | null
 }
 
-/** `isNew` founds a datastore: for one single start. */
+/** The context of one start. `isNew` is true only for the single start that bootstraps the datastore. */
 export interface LaunchContext extends StartContext {
   readonly isNew: boolean
 }
 
 export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'note' | 'end'> {
-  /** Also repairs what is on the disk by then. @returns the program's path */
+  /** Repairs power cut damage on disk, installs the k3s or k0s binary, and returns the binary's path. */
   install(): Promise<string>
 }
 
-/** Methods throw DatastoreError for what a person can mend. See also backend.ts. */
+/** The k3s- or k0s-specific operations (see backend.ts). They throw DatastoreError for problems an operator can fix. */
 export interface Distro {
   readonly paths: KubernetesPaths
 
-  // --- the disk ---
+  // --- Data directory ---
   readData(): KubernetesData
   setAside(epoch: number): Promise<string>
   undoRestore(order: KubernetesOrder): Promise<boolean>
   aside(): string[]
   /**
-   * Before each start, takes away the files that a power cut has torn, and prepares for the next cut.
-   * @returns what the program will make again
+   * Discards files that a power cut has corrupted, and enables durable writes, before each start. Returns the discarded
+   * paths, which k3s or k0s regenerates.
    */
   repair(version: string): Promise<string[]>
-  /** Syncs what the program has written beside etcd, before anybody relies on a new member. */
+  /** Flushes keys and certificates to disk, before the cluster starts to rely on a new member. */
   sync(): Promise<void>
 
-  // --- a start ---
-  /** Before a start, or before the program ends for a restart. */
+  // --- Startup ---
+  /** Validates the settings before a start, and before the running process is stopped for a restart. */
   check(order: KubernetesOrder, machine: MachineNetwork): Promise<void>
   checkPorts(order: KubernetesOrder): Promise<void>
-  /** Also while the program runs, for its next start. */
+  /** Writes the configuration files. It is also called while k3s or k0s runs, to prepare the next start. */
   writeFiles(order: KubernetesOrder, context: StartContext): Promise<void>
-  /** The program restarts when this changes. */
+  /** Serialises the settings whose change requires a restart of k3s or k0s. */
   restartFingerprint(order: KubernetesOrder, context: StartContext): string
   launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
   reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>
   warnings(order: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
   sharedFiles(order: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
 
-  // --- what runs ---
-  /** Only a restart lets pods here reach other machines. As of the last `warnings`. */
+  // --- Monitoring and membership ---
+  /** Whether the last `warnings` call found that pods cannot reach other machines, which only a restart fixes. */
   isPodNetworkLost(): boolean
-  /** Whether a server answers, of whatever cluster. */
+  /** Whether a server responds at the address. This does not check which cluster the server belongs to. */
   isReachable(address: string, role: KubernetesOrder['role']): Promise<boolean>
-  /** On a server, also lets others join through it. */
+  /** Polls the cluster's state. On a k0s server it also creates the Secrets that other nodes need to join. */
   observe(order: KubernetesOrder): Promise<ClusterObservation>
-  /** False without a kubelet. */
+  /** Whether this machine runs a kubelet, and therefore has a Node. */
   hasNode(order: KubernetesOrder): boolean
   /** The datastore was restored, and still has the backup's token. */
   hasFormerToken(order: KubernetesOrder | null): boolean
-  /** @returns false where the program must restart for that */
+  /** Rotates the datastore to the plan's current token. Returns false if k3s or k0s must restart to use it. */
   renewToken(order: KubernetesOrder): Promise<boolean>
-  /** @param through address of a voter */
+  /** Asks the voting etcd member at the address `through` to promote the local learner. */
   promote(observed: ClusterObservation, through: string): Promise<boolean>
   removeDepartedNodes(
     order: KubernetesOrder,
@@ -101,7 +101,7 @@ export interface Distro {
     failures: number,
     order: KubernetesOrder | null,
   ): HostProblem | null
-  /** Null without a kubelet. The caller closes it. */
+  /** Connects with the kubelet's credentials, or returns null without a kubelet. The caller must close the client. */
   kubeletApi(order: KubernetesOrder): Promise<KubernetesApi | null>
   adminCredentials(): Promise<ClientCredentials | null>
   close(): void

@@ -1,18 +1,18 @@
 /**
- * Finds a server's k3s or k0s that worked, and has since stopped answering altogether. No service manager notices
- * that. A restart needs no turn (rule 6): its member of the datastore does not answer either, so no quorum counts it.
+ * Detects a k3s or k0s server that was working and has stopped responding entirely, which no service manager notices.
+ * Restarting it needs no disruption lock (rule 6), because its etcd member is unresponsive and is not in any quorum.
  */
 import type { ClusterObservation } from '../reconciler/observation.ts'
 
-/** Far longer than a disk stalls, or the datastore is defragmented. */
+/** How long a server must be unresponsive to count as hung: much longer than a disk stall or a defragmentation. */
 export const HUNG_MS = 3 * 60_000
 
 export class HangWatch {
-  /** A start may be silent for long, and another one would take no less. */
+  /** Whether the API has been ready since the last start. A slow start is not a hang, and a restart would not help. */
   #hasWorked = false
   #silentSince: number | null = null
 
-  /** The program has ended. */
+  /** Resets the detector after the process has exited. */
   forget(): void {
     this.#hasWorked = false
   }

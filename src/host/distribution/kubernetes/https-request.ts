@@ -1,3 +1,4 @@
+/** Sends an HTTPS request with a total timeout and a limit on the response size. */
 import { type Agent, request } from 'node:https'
 
 export interface HttpsRequest {
@@ -34,7 +35,7 @@ export function sendRequest(asked: HttpsRequest): Promise<HttpsResponse> {
         resolve({ status: incoming.statusCode ?? 0, text: Buffer.concat(chunks).toString('utf8') })
       })
     })
-    // Node's own timeout restarts with every byte.
+    // Node.js' built-in timeout is only an idle timeout, so a timer enforces the total deadline.
     const timer = setTimeout(() => outgoing.destroy(new Error('no answer in time')), timeoutMs)
     const fail = (cause: Error): void => {
       clearTimeout(timer)
@@ -42,7 +43,7 @@ export function sendRequest(asked: HttpsRequest): Promise<HttpsResponse> {
     }
     outgoing.on('error', fail)
     const text = body === null ? undefined : JSON.stringify(body)
-    // For DELETE, Node would send the body without a length.
+    // Node.js does not add Content-Length to a DELETE request that has a body.
     if (text !== undefined) outgoing.setHeader('content-length', Buffer.byteLength(text))
     outgoing.end(text)
   })

@@ -1,3 +1,4 @@
+/** Generates the administrator's kubeconfig for a chosen server address. */
 import { isIP } from 'node:net'
 import { stringify } from 'yaml'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -27,8 +28,8 @@ export function kubeconfig(
         cluster: {
           server: serverUrl(host),
           'certificate-authority-data': base64(credentials.ca),
-          // Every server's certificate has this name. The caller's own is not in there, and a new DHCP
-          // address only after a restart.
+          // Verify a name that every server certificate contains. The certificate lacks user-chosen host names, and
+          // gains a new DHCP address only after a restart.
           'tls-server-name': 'kubernetes.default',
         },
       },
@@ -51,7 +52,7 @@ export function kubeconfig(
 function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwork): string {
   switch (address) {
     case 'lan':
-      // Without the mesh, the node's own address is in the LAN.
+      // Prefer the cluster's shared address. Without the mesh, the node's own address is its LAN address.
       return order.address ?? machine.lanAddress ?? order.self.address
     case 'mesh':
       return order.self.address

@@ -1,4 +1,4 @@
-/** The backend for k3s and k0s, which differ in their Distro. */
+/** Implements the reconciler's backend for k3s and k0s. Their differences are behind the Distro interface. */
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -58,24 +58,24 @@ import { ServerToJoin } from './start/server-to-join.ts'
 import { TokenChoice } from './start/token-choice.ts'
 
 export interface KubernetesOptions {
-  /** Prefix of configuration and units: `/`, except in tests. */
+  /** The root directory for configuration files and service units. It is `/`, except in tests. */
   readonly root: string
-  /** distribution.bin; null: search where installers put it. */
+  /** The binary's path from `distribution.bin`. If it is null, muster searches the usual install locations. */
   readonly binary: string | null
   readonly hooks: Hooks
-  /** Null: search only this machine. */
+  /** The content store for downloads. If it is null, only files already on this machine are used. */
   readonly content: ArtefactStore | null
   readonly serviceManager: ServiceManager | null
   readonly drainTimeoutMs: number
   readonly clusterName: string
-  /** An earlier operating system runs in place of the machine's own, and nobody asked for that. */
+  /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
   readonly isStandIn?: boolean
   readonly ask?: AskServers | undefined
-  /** Without it, muster downloads only what the settings name. */
+  /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
-  /** All other servers are at other sites. */
+  /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
-  /** Makes a backup that people can restore, beside the snapshot of this name. It never fails. */
+  /** Saves a regular backup in addition to the named pre-rollout snapshot. It never rejects. */
   backUp?(snapshot: string): Promise<void>
   readonly log: WriteLog
   count(counter: string): void
@@ -95,7 +95,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #reconciler: ReconcilerHandle
   readonly #paths: KubernetesPaths
   readonly #preparations: Preparations
-  /** Null for k0s. */
+  /** Obtains k3s if this machine lacks it. It is null for k0s, and if release downloads are disabled. */
   readonly #supply: K3sSupply | null
   readonly #target: ServerToJoin
   readonly #tokens = new TokenChoice()
@@ -104,20 +104,20 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #hang = new HangWatch()
   readonly #shared: SharedFiles
   readonly #checksums = new ChecksumCache()
-  /** Revision whose files are all here. */
+  /** The settings revision whose binary and images have all been downloaded. */
   #prepared: number | null = null
-  /** Since the unit's last start. */
+  /** Whether the service has been enabled for boot since it was last started. */
   #isEnabled = false
-  /** The token was checked since the last start. */
+  /** Whether the datastore's token has been confirmed as current since the last start. */
   #isRenewed = false
-  /** What the last start wrote is on the disk. */
+  /** Whether the keys and certificates from the last start have been flushed to disk. */
   #isSynced = false
   #isRemoved = false
   /** Why the program first exited since it was last ready. */
   #firstExit: string | null = null
-  /** Since its last start. A program that this daemon adopted may have been ready until now. */
+  /** When the node was last ready since its last start. An adopted process is assumed to have been ready until now. */
   #readyAt = performance.now()
-  /** SHA-256 of a program that others get from here, though the settings name none. */
+  /** The SHA-256 of the binary that this server offers to other machines, although the settings do not list it. */
   #given: string | null = null
   readonly #fallback: FallbackGuard
 
@@ -163,14 +163,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
     const own = this.#ownOrder()
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
-    // A founding that begins anew counts its failures anew, but is still the same series.
+    // A repeated bootstrap resets the failure count, but should still report the reason for its very first exit.
     const isFirst = failures === 1 && own?.action !== 'initialise'
     const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
     this.#firstExit = first
     return this.#distro.exitProblem(first === reason.text ? reason : { ...reason, first }, how, failures, own)
   }
 
-  // --- the disk ---
+  // --- Data directory ---
 
   readData(): DataState {
     return this.#distro.readData()
@@ -186,8 +186,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   isUnfinished({ action }: KubernetesOrder): boolean {
     if (action === 'initialise') return isBootstrapUnfinished(this.#paths)
-    // etcd makes its database before its log. k0s takes the database for proof that it has joined, and its etcd
-    // would then found a cluster of its own. Without a log, a member has never voted.
+    // etcd creates its database before its write-ahead log. With only the database, k0s assumes that it has joined, and
+    // etcd would create a new cluster. Moving the data aside is safe: a member without a log has never voted.
     return action === 'join' && this.readData().hasLog && !existsSync(join(this.#paths.etcd, 'member/wal'))
   }
 
@@ -224,7 +224,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#distro.reset(order, { machine, target: null, version: program.version }, by)
   }
 
-  // --- a start ---
+  // --- Startup ---
 
   prepare(order: KubernetesOrder): boolean {
     const [now, next] = this.#preparationsFor(order)
@@ -306,11 +306,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return { ...this.#distro.launch(order, { machine, target, version, isNew }), binary }
   }
 
-  // --- what runs ---
+  // --- Monitoring and membership ---
 
   async observe(order: KubernetesOrder): Promise<ClusterObservation> {
     const observed = await this.#distro.observe(order)
-    // Once this machine reports a healthy member, the plan records it.
+    // Flush to disk before reporting a healthy member, because the plan then records the member permanently.
     if (!this.#isSynced && isHealthy(order, observed)) {
       if (order.action !== 'run') await this.#distro.sync()
       await finishBootstrap(this.#paths)
@@ -362,15 +362,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
     if (reason?.cause === 'no-etcd' && !this.readData().hasLog)
       return 'its etcd could not start, and it kept running without one'
-    // No turn is needed (rule 6), because its member of the datastore does not run.
+    // This restart needs no disruption lock (rule 6), because the local etcd member is not running.
     if (reason?.cause === 'expired-port' && observed.memberState === 'unknown')
       return 'it has renewed its certificate, but goes on showing the expired one'
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
     const { loop } = this.#reconciler
-    // Only a warning: the program may still get in, and an error would end this machine's turn.
+    // Report only a warning: the node may still manage to join, and an error would fail its rollout step.
     if (problem !== null) loop.addProblem({ ...problem, severity: 'warning' })
-    // The last exit counts until this start gets further, a joiner's until its etcd answers. Otherwise a
-    // program that crashes in a loop would not halt a rollout.
+    // Keep reporting the last exit until the node is ready or, during a join, until its etcd responds. Otherwise a
+    // crash loop would not halt a rollout.
     else if (!(order.action === 'join' && observed.memberState !== 'unknown'))
       loop.addProblem(this.service.failure)
     return null
@@ -407,7 +407,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#distro.close()
   }
 
-  // --- what is reported ---
+  // --- Status reporting ---
 
   isHealthy(order: KubernetesOrder, observed: ClusterObservation): boolean {
     return isHealthy(order, observed)
@@ -446,7 +446,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     })
   }
 
-  // --- on request ---
+  // --- API requests ---
 
   async kubeconfig(order: KubernetesOrder | null, address: string): Promise<string> {
     if (order === null) throw notServingYet(this.kind)
@@ -479,7 +479,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       program !== null && (version === null || program.version === version)
     const program = this.#preparationsFor(order).find(fits)?.program ?? null
     const sha256 = program && (await this.#checksums.sha256(program.path))
-    // A file that a person has replaced since may be of another version.
+    // Do not offer a binary that was replaced after its version was checked.
     if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity)
       return null
     this.#given = sha256
@@ -532,12 +532,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return install(program, this.#paths, new Set(this.#kept(order)))
   }
 
-  /** For the next start, whoever causes it. */
+  /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
   async #follow(order: KubernetesOrder, wanted: DesiredStart, program: InstalledProgram): Promise<void> {
     await this.#writeFiles(order, wanted)
     const last = readStarted(this.#paths.state)
     if (last === null || last.revision === order.revision || last.k3s !== program.version) return
-    // The new settings change nothing for this node.
+    // Record the new revision without a restart, because its settings change nothing for this node.
     await writeStarted(this.#paths.state, { ...last, revision: wanted.started.revision })
   }
 
@@ -545,12 +545,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#distro.writeFiles(this.#tokens.orderWithToken(order), wanted)
   }
 
-  /** The program starts without any. Those that are due come back with the lease's next renewal. */
+  /** Removes app manifests before a start. The current ones are written again at the next manifest lease renewal. */
   #clearManifests(): Promise<void> {
     return clearManifests({ kind: this.kind, path: this.#paths.manifests })
   }
 
-  /** For starts at boot, which must never found a datastore. */
+  /** Builds the command for starts at boot, which must never bootstrap a new datastore. */
   async #nextLaunch(
     order: KubernetesOrder,
     wanted: DesiredStart,
@@ -571,7 +571,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
     const { snapshot, settings } = order
     if (snapshot === null || settings.external || program === null) return
-    // k3s cannot be backed up while its tokens are rotated.
+    // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
     if (order.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
     await this.#distro.ensureSnapshot(snapshot, program, PATH)
   }

@@ -1,4 +1,4 @@
-/** Files that muster writes for k3s and k0s. Their first line marks them. */
+/** Reads and writes the files that muster manages for k3s and k0s. A header line marks the files as generated. */
 import { readFile, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
@@ -26,7 +26,7 @@ export async function movedFileWarnings(kind: KubernetesKind, path: string): Pro
   return (await readIfExists(beside)) === null ? [] : [fileMovedAside(kind, beside)]
 }
 
-/** Leaves a person's file alone. */
+/** Deletes the file only if muster generated it. Returns whether the file was deleted. */
 export async function removeManagedFile(path: string, isOurs: (text: string) => boolean): Promise<boolean> {
   const found = await readIfExists(path)
   if (found === null || !isOurs(found)) return false

@@ -65,10 +65,7 @@ export async function listObjects<T>(
   throw new Error(`${path} has more than ${PAGES_MAX * PAGE_ITEMS} objects`)
 }
 
-/**
- * A merge patch, which replaces lists as a whole. It fails if the object has changed since it was read.
- * @returns the object as it is now
- */
+/** Applies a JSON merge patch, and returns the updated object. It fails if the object has changed since it was read. */
 export async function patchObject(
   api: Requests,
   path: string,
@@ -80,6 +77,6 @@ export async function patchObject(
   )
 }
 
-/** @param group such as `/api/v1` */
+/** Returns the API path of a namespaced object. `group` is the path of its API group, such as `/api/v1`. */
 export const pathOf = (group: string, plural: string, { namespace, name }: ObjectName): string =>
   `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`

@@ -1,3 +1,4 @@
+/** Reads client certificates and polls the embedded etcd, for both k3s and k0s. */
 import { readFile } from 'node:fs/promises'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { urlOf } from '../etcd/arguments.ts'

@@ -1,3 +1,4 @@
+/** Defines the ports and paths that k3s and k0s have in common. */
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { ProgramInfo } from './program/program-info.ts'
 
@@ -16,13 +17,13 @@ export const DEFAULT_DATA_DIRECTORY: Readonly<Record<KubernetesKind, string>> = 
 
 export interface KubernetesPaths {
   readonly program: ProgramInfo
-  /** muster's own. */
+  /** muster's persistent state directory for this distribution. */
   readonly state: string
-  /** muster's own, in /run. */
+  /** muster's runtime directory for this distribution, under /run. */
   readonly run: string
-  /** The program's `data-dir`. */
+  /** The `data-dir` of k3s or k0s. */
   readonly data: string
-  /** What makes a machine a server: datastore, CA keys, tokens. Moved aside as a whole. */
+  /** The directory with a server's datastore, CA keys and tokens, which are always moved aside together. */
   readonly server: string
   /** etcd's `data-dir`. */
   readonly etcd: string
@@ -30,7 +31,7 @@ export interface KubernetesPaths {
   readonly images: string
   readonly manifests: string
   readonly config: string
-  /** Where muster installed it. */
+  /** The path at which muster installs a downloaded k3s or k0s binary. */
   readonly binary: string
   readonly log: string
 }

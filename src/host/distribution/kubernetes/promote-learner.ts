@@ -1,4 +1,4 @@
-/** Lets a joiner ask for its promotion: k3s and k0s promote learners only every 15 and 10 s. */
+/** Lets a joining server request its own etcd promotion. k3s promotes learners only every 15 s, and k0s every 10 s. */
 
 import { DatastoreError } from '../datastore-problems.ts'
 import { urlOf } from '../etcd/arguments.ts'

@@ -1,4 +1,4 @@
-/** When k3s or k0s counts as healthy and ready, and what is missing until then. */
+/** Decides whether k3s or k0s is healthy and ready, and explains why if it is not. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { noQuorum, spaceAlarm } from '../datastore-problems.ts'
@@ -14,7 +14,7 @@ interface Observations {
   readonly hasNode: boolean
 }
 
-/** The first server is the only way in for others, so its API must be ready, too. */
+/** Whether this server is an etcd voter with quorum. During bootstrap its API must be ready, so others can join. */
 export function isHealthy(order: KubernetesOrder, observed: ClusterObservation): boolean {
   const { memberState, hasQuorum, clusterId, apiReady } = observed
   const isExpected = order.clusterId === null || order.clusterId === clusterId
@@ -22,7 +22,7 @@ export function isHealthy(order: KubernetesOrder, observed: ClusterObservation):
   return order.role === 'server' && memberState === 'voter' && hasQuorum && isExpected && isOpen
 }
 
-/** Votes are read from etcd: k3s' condition EtcdIsVoter lags by up to 15 s. */
+/** Whether the node is fully ready. Voter status comes from etcd, as k3s' EtcdIsVoter condition lags by up to 15 s. */
 export function isReady(order: KubernetesOrder, observed: ClusterObservation, hasNode: boolean): boolean {
   const { self, apiReady } = observed
   if (order.role === 'agent') return self?.ready ?? false
@@ -32,7 +32,7 @@ export function isReady(order: KubernetesOrder, observed: ClusterObservation, ha
 
 export function readinessProblems(order: KubernetesOrder, observations: Observations): HostProblem[] {
   if (order.action === 'stop') return []
-  // A full datastore still reads, so the API server calls itself ready.
+  // Check the quota alarm separately: a full datastore still serves reads, so the API server reports itself as ready.
   const full = observations.observed.isFull ? [spaceAlarm(order.kind)] : []
   return [...full, ...whyNotReady(order, { ...observations, told: [...observations.told, ...full] })]
 }
@@ -42,7 +42,7 @@ function whyNotReady(
   { observed, isRunning, silent, told, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = order.role === 'server' && order.action === 'run' && !order.settings.external
-  // Without a quorum k3s crashes in a loop. The silent members explain that better than its output.
+  // Without a quorum, k3s crash-loops. Naming the unreachable members explains that better than k3s' output does.
   const isCut = isMember && silent.length > order.members.length / 2
   if (isMember && !observed.hasQuorum && (isCut || observed.memberState === 'voter')) {
     const down = observed.members.filter((member) => !member.isHealthy && member.node !== order.self.name)

@@ -2,14 +2,14 @@
 import type { Requests } from './objects.ts'
 
 export interface ReplicatedVolume {
-  /** Of its PersistentVolume. */
+  /** The name of the PersistentVolume. */
   readonly name: string
-  /** As `namespace/name`; without a claim, the volume's own name. */
+  /** The PersistentVolumeClaim as `namespace/name`, or the volume's own name if it has no claim. */
   readonly claim: string
-  /** Longhorn rebuilds replicas only then. */
+  /** Whether the volume is attached to a node. Longhorn rebuilds replicas only for attached volumes. */
   readonly isInUse: boolean
   readonly isHealthy: boolean
-  /** These three name the machines that have such a replica. */
+  /** The names of the machines with a healthy replica. `rebuilding` and `failed` also list machine names. */
   readonly good: readonly string[]
   readonly rebuilding: readonly string[]
   readonly failed: readonly string[]

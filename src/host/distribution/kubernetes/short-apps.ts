@@ -1,4 +1,4 @@
-/** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
+/** Finds the apps that are missing ready replicas. A rollout waits for them (core/rollouts/apps-wait.ts). */
 
 import * as z from 'zod'
 import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
@@ -24,7 +24,7 @@ const budgetSchema = z.object({
   status: section({ currentHealthy: count, desiredHealthy: count, expectedPods: count }),
 })
 
-/** An operator's pods, such as a database's, have no workload above them. Only their disruption budget counts them. */
+/** Lists PodDisruptionBudgets that lack healthy pods. This covers operator-managed pods, which have no Deployment. */
 async function shortBudgets(api: Requests): Promise<z.infer<typeof budgetSchema>[]> {
   const budgets = await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema)
   return budgets.filter(
@@ -41,7 +41,7 @@ export const shortApps = (
 export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
   const [apps, volumes] = await Promise.all([shortAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
-  // One that wants three replicas on two machines is always degraded, so its failed ones count apart.
+  // List failed replicas separately, because a volume that wants three replicas on two machines is always degraded.
   const short = degraded.flatMap(({ claim, failed }) =>
     ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
   )
@@ -59,7 +59,7 @@ export async function shortAppsIn(api: Requests): Promise<string[]> {
   )
   const short = lists.flat().filter(({ spec, status }) => {
     const wanted = status.desiredNumberScheduled ?? spec.replicas ?? 1
-    // What no controller has seen yet has lost nothing.
+    // Skip new workloads that their controller has not processed yet, because they have not lost any replicas.
     return (
       status.observedGeneration !== undefined && (status.numberReady ?? status.readyReplicas ?? 0) < wanted
     )

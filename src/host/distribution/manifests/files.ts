@@ -1,12 +1,12 @@
 /**
- * The manifests where k3s and k0s look for them:
+ * Writes and withdraws app manifests in the directories that k3s and k0s apply automatically:
  *
  *     <data>/server/manifests/muster-app-shop.yaml       k3s (pkg/deploy/controller.go)
  *     <data>/manifests/muster-app-shop/manifest.yaml     k0s (pkg/applier)
  *
- * k3s leaves the objects of a missing file alone. A running k0s deletes those of a directory that vanishes or is
- * empty, but changes nothing while a file cannot be read. So to withdraw a manifest is to remove the file for k3s,
- * and to put a sentence in its place for k0s.
+ * k3s leaves the objects of a missing file alone. A running k0s deletes the objects of a directory that vanishes or is
+ * empty, but changes nothing while a file cannot be read. A manifest is therefore withdrawn by deleting it for
+ * k3s, and by replacing it with an invalid manifest for k0s.
  */
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
@@ -17,10 +17,10 @@ import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-fil
 import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
 import { replaceFile } from '../kubernetes/program/program.ts'
 
-/** Marks muster's own. k3s' and people's files have other names. */
+/** The file name prefix that distinguishes muster's manifests from those of k3s and the user. */
 const PREFIX = 'muster-app-'
 const STACK_FILE = 'manifest.yaml'
-/** As YAML this is a text, not an object. A comment would be an empty manifest. */
+/** A YAML string, which k0s rejects as a manifest. A comment would be an empty manifest, and delete the objects. */
 const WITHDRAWN = 'muster holds this manifest back until it knows that it is the newest'
 
 export interface ManifestDirectory {
@@ -33,7 +33,7 @@ export const manifestDirectory = (kind: KubernetesKind, data: string | null): Ma
   path: join(data ?? DEFAULT_DATA_DIRECTORY[kind], kind === 'k3s' ? 'server/manifests' : 'manifests'),
 })
 
-/** What k3s calls the Addon, and k0s the stack, that owns a manifest's objects. */
+/** Returns the name of the k3s Addon or k0s stack that owns a manifest's objects. */
 export const ownerOf = (name: string): string => `${PREFIX}${name}`
 
 const entryOf = ({ kind, path }: ManifestDirectory, name: string): string =>
@@ -42,7 +42,7 @@ const entryOf = ({ kind, path }: ManifestDirectory, name: string): string =>
 export const manifestPath = (directory: ManifestDirectory, name: string): string =>
   directory.kind === 'k3s' ? entryOf(directory, name) : join(entryOf(directory, name), STACK_FILE)
 
-/** Withdrawn ones of k0s, too. */
+/** Lists muster's manifests in the directory, including k0s manifests that are currently withdrawn. */
 export async function manifestNames({ kind, path }: ManifestDirectory): Promise<string[]> {
   const entries = await readdir(path).catch((error: unknown): string[] => {
     if (errorCode(error) === 'ENOENT') return []
@@ -61,13 +61,13 @@ export async function placeManifest(
   await makeDirectoryDurably(directory.path)
   if (directory.kind === 'k3s' || existsSync(entry))
     return await replaceFile(source, manifestPath(directory, name), 0o600)
-  // The stack appears with its file, because k0s would take an empty one for an order to delete.
+  // Create the directory and its file atomically, because k0s deletes all objects of an empty stack directory.
   const beside = join(dirname(directory.path), `${PREFIX}stack.new`)
   await replaceFile(source, join(beside, STACK_FILE), 0o600)
   await rename(beside, entry)
 }
 
-/** Afterwards the program neither applies the manifest nor deletes its objects. */
+/** Withdraws a manifest, so that k3s or k0s neither applies it nor deletes its objects. */
 export async function withdrawManifest(directory: ManifestDirectory, name: string): Promise<void> {
   const path = manifestPath(directory, name)
   if (directory.kind === 'k3s') return await rm(path, { force: true })
@@ -79,7 +79,7 @@ export async function withdrawManifest(directory: ManifestDirectory, name: strin
   if (size !== text.length || (await readFile(path, 'utf8')) !== text) await writeDurably(path, text)
 }
 
-/** The same for all manifests, in the shell's words. `$1` is the directory. */
+/** Shell scripts that do {@link withdrawManifest} for all manifests in the directory `$1`. */
 export const WITHDRAW_SCRIPT: Readonly<Record<KubernetesKind, string>> = {
   k3s: `rm -f "$1"/${PREFIX}*.yaml`,
   k0s: `for stack in "$1"/${PREFIX}*/; do
@@ -87,11 +87,11 @@ export const WITHDRAW_SCRIPT: Readonly<Record<KubernetesKind, string>> = {
 done`,
 }
 
-/** A k0s that runs and leads deletes the manifest's objects. */
+/** Deletes a manifest. If the local k0s is running and is the leader, it then deletes the manifest's objects. */
 export const removeManifest = (directory: ManifestDirectory, name: string): Promise<void> =>
   rm(entryOf(directory, name), { recursive: true, force: true })
 
-/** Only while the program does not run. A power cut leaves manifests behind, and k0s' backups contain them. */
+/** Deletes all of muster's manifests, which a power cut or a k0s restore may have left. k3s or k0s must be stopped. */
 export async function clearManifests(directory: ManifestDirectory): Promise<void> {
   for (const name of await manifestNames(directory)) await removeManifest(directory, name)
 }

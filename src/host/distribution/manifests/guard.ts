@@ -1,9 +1,8 @@
 /**
- * Ends the manifests' lease for a daemon that cannot: one that was killed, or is frozen. k3s and k0s run on
- * without it, and would apply its files at their next start, retry or election.
+ * Runs a watchdog that withdraws the app manifests if the daemon is killed or hangs. Otherwise, k3s and k0s would apply
+ * possibly outdated manifests at their next start, retry or leader election.
  *
- * The guard is a shell that reads a byte for each renewal, and withdraws all manifests when none comes in time or
- * the daemon's end of the pipe closes.
+ * The watchdog is a shell script that reads one byte for each lease renewal. It fires on a timeout or a closed pipe.
  */
 import { spawn } from 'node:child_process'
 import { Socket } from 'node:net'
@@ -14,15 +13,15 @@ import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
 export interface ManifestGuard {
   readonly isRunning: boolean
   renew(): void
-  /** It withdraws the manifests now. */
+  /** Makes the watchdog withdraw all manifests immediately and exit. */
   release(): void
 }
 
-/** dash has no `read -t`. */
+/** Waits until the lease renewals stop. It uses `timeout` and `dd`, because dash has no `read -t`. */
 const WAIT = `while [ -n "$(timeout ${MANIFEST_LEASE_MS / 1_000} dd bs=64 count=1)" ]; do :; done`
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {
-  // In a session of its own, a signal to the daemon's process group does not reach it.
+  // The watchdog runs in its own session, so that signals to the daemon's process group do not reach it.
   const child = spawn('/bin/sh', ['-c', `${WAIT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path], {
     stdio: ['pipe', 'ignore', 'ignore'],
     env: { PATH },

@@ -1,6 +1,6 @@
 /**
- * Fetches the plan's manifests on a server, and keeps those that are due where k3s or k0s finds them
- * (core/datastore/manifest-lease.ts). It works beside the reconciler, whose pass may take minutes.
+ * Downloads the plan's manifests on a server, and hands them to k3s or k0s while the manifest lease allows it
+ * (core/datastore/manifest-lease.ts). It has its own loop, because a pass of the main reconciler can take minutes.
  */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -25,7 +25,7 @@ import {
 import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
-  /** Whose manifests an earlier daemon may have left. */
+  /** The distribution whose leftover manifests from a previous daemon are withdrawn at startup. */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>
@@ -41,7 +41,7 @@ interface Fetch {
 export class ManifestReconciler {
   readonly #options: ManifestReconcilerOptions
   readonly #checksums = new ChecksumCache()
-  /** By checksum and URL. */
+  /** The manifest downloads, keyed by checksum and URL. */
   readonly #fetches = new Map<string, Fetch>()
   readonly #loop = new ControllerLoop({
     reconcile: () => this.#pass().then(() => POLL_BLOCKED_MS),
@@ -70,7 +70,7 @@ export class ManifestReconciler {
     return all.filter((problem) => problem !== null).slice(0, 1)
   }
 
-  /** The program may run on, so it is left without manifests. */
+  /** Stops reconciling and withdraws all manifests, because k3s or k0s may keep running without the daemon. */
   async stop(): Promise<void> {
     if (this.#order !== null) this.apply(noManifests(this.#order.kind))
     await this.#loop.stop()
@@ -91,7 +91,7 @@ export class ManifestReconciler {
   async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
     const wanted = order.isWanted ? order.planned : []
     const placed = new Set<string>()
-    // Former versions go first: other servers count on that being quick.
+    // Withdraw outdated manifests first, because other servers rely on that happening promptly.
     for (const name of await manifestNames(directory)) {
       const manifest = order.planned.find((planned) => planned.name === name)
       const onDisk = await this.#checksums.sha256(manifestPath(directory, name))
@@ -123,7 +123,7 @@ export class ManifestReconciler {
     return order === this.#order && order.until !== null && performance.now() < order.until
   }
 
-  /** By the newest order, which may have come during this pass. */
+  /** Whether the manifest should be applied now, according to the latest order, which may have arrived mid-pass. */
   #isDue({ name, sha256 }: Manifest): boolean {
     const order = this.#order
     if (order === null || !this.#holds(order) || !order.due.includes(name)) return false

@@ -1,9 +1,9 @@
 /**
- * Lets pods resolve the machines' names, by CoreDNS. The leader writes them through its own k3s or k0s. Where
- * names are switched off, a server removes its own, and the leader those of former servers.
+ * Configures CoreDNS so that pods can resolve machine names. The leader writes the names through its local API server.
+ * If the feature is off, each server removes the names that it wrote, and the leader removes those of former servers.
  *
- * k3s' Corefile imports the ConfigMap `coredns-custom`, where muster has its own key. k0s' imports nothing,
- * so muster appends a block, and again whenever k0s rewrites it.
+ * k3s' Corefile imports the ConfigMap `coredns-custom`, in which muster owns one key. k0s' Corefile has no import, so
+ * muster appends a server block, and appends it again whenever k0s rewrites the Corefile.
  */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -17,14 +17,14 @@ import { corefileBlock, hasOtherBlock, withBlock, withoutBlock, writerIn } from 
 
 export interface PodNamesOptions extends LocalControlPlane {
   readonly isOn: boolean
-  /** Null before they are known. An empty list removes ours. */
+  /** Returns the machine names, or null until they are known. An empty list removes muster's entries from CoreDNS. */
   names(): readonly MeshName[] | null
   readonly log: WriteLog
 }
 
-/** kubelet and CoreDNS take another minute. */
+/** How often to check for changed names. The kubelet and CoreDNS need another minute to pick up a change anyway. */
 const LOOK_MS = 10_000
-/** For a Corefile that another program rewrote. */
+/** How often unchanged names are reapplied, in case another program has rewritten the Corefile. */
 const AGAIN_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
@@ -74,7 +74,7 @@ const configMapSchema = z.object({
 })
 type ConfigMap = z.output<typeof configMapSchema>
 
-/** @returns why names are missing; null also without a CoreDNS of this kind */
+/** Writes the names to CoreDNS' ConfigMaps. Returns a warning on a conflict, or null on success or without CoreDNS. */
 export async function updateCoreDns(
   api: KubernetesApi,
   names: readonly MeshName[],
@@ -111,7 +111,7 @@ export async function clearCoreDns(api: KubernetesApi, mayTake: (writer: string)
 const read = (api: KubernetesApi, name: string): Promise<ConfigMap | null> =>
   readObject(api, `${PATH}/${name}`, configMapSchema)
 
-/** Fails if another program was faster: the caller reads again. */
+/** Patches a ConfigMap. It fails if the ConfigMap has changed since it was read, and a later pass retries. */
 async function write(
   api: KubernetesApi,
   name: string,

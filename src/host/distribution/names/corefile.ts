@@ -1,6 +1,6 @@
 /**
- * The server block by which CoreDNS resolves the machines' names. It lists them itself, so no other server is
- * needed. Unknown names get SERVFAIL, as no zone denies them. Pure.
+ * Generates the Corefile server block that resolves machine names. The block lists the names inline, so it needs no
+ * upstream server. Unknown names get SERVFAIL, because there is no authoritative zone to return NXDOMAIN.
  */
 import type { MeshName } from '../../../core/mesh-order.ts'
 
@@ -14,7 +14,7 @@ export function corefileBlock(names: readonly MeshName[], writer: string): strin
   const domain = domainOf(names)
   if (domain === null) return ''
   const lines = names.map(({ name, address }) => `        ${address} ${name}\n`).join('')
-  // By default the plugin also reads /etc/hosts of its own pod.
+  // /dev/null stops the `hosts` plugin from also serving the /etc/hosts of the CoreDNS pod.
   return `${BEGIN}# Written by ${writer}.\n${domain}:53 {\n    errors\n    hosts /dev/null {\n${lines}        ttl 30\n    }\n}\n${END}`
 }
 
@@ -32,11 +32,11 @@ export function withBlock(corefile: string, block: string): string {
   return block === '' || others.endsWith('\n') ? others + block : `${others}\n${block}`
 }
 
-/** Whether somebody else has a block for this domain: with two, CoreDNS does not start. */
+/** Whether other CoreDNS configuration already mentions this domain. CoreDNS does not start with duplicate zones. */
 export function hasOtherBlock(names: readonly MeshName[], texts: readonly string[]): boolean {
   const domain = domainOf(names)
   if (domain === null) return false
-  // `web-shop.muster` is another cluster, `rack-2.shop.muster` a name in this one.
+  // Match only the exact domain: for `shop.muster`, neither `web-shop.muster` nor `rack-2.shop.muster`.
   const alone = new RegExp(`(?<![\\w.-])${RegExp.escape(domain)}(?![\\w-]|\\.\\w)`, 'i')
   return texts.some((text) => alone.test(text))
 }

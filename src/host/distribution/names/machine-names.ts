@@ -1,4 +1,4 @@
-/** Keeps the machines' names in /etc/hosts, which cloud-init, for one, rewrites at each boot. */
+/** Keeps the machine names in /etc/hosts, and restores them when a program such as cloud-init rewrites the file. */
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
@@ -18,7 +18,7 @@ export interface MachineNames {
   update(names: readonly MeshName[]): void
   current(): readonly MeshName[] | null
   problems(): readonly HostProblem[]
-  /** @param keep the mesh stays up, and with it the names */
+  /** Stops updating /etc/hosts. With `keep`, the names stay in the file, because the mesh stays up. */
   stop(keep: boolean): Promise<void>
 }
 
@@ -36,7 +36,7 @@ export function startMachineNames({
     if (settled?.names === names && settled.file === file) return
     try {
       const isWritten = await writeHostNames(path, interfaceName, names)
-      // Another program may have written it since: check once more.
+      // After a write, check the file again in the next pass, because another program may have overwritten it.
       settled = isWritten ? null : { names, file }
       if (isWritten) log('info', 'names.written', { count: names.length })
       problem = null

@@ -1,4 +1,4 @@
-/** What the reconciler keeps running: etcd alone, k3s or k0s. It decides when, a backend knows how. */
+/** Defines the backend interface for etcd, k3s and k0s. The reconciler decides when to act, and the backend acts. */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { LogFields } from '../../../core/events.ts'
@@ -13,7 +13,7 @@ import type { Launch, Service, ServiceOwner } from '../service/service.ts'
 import type { ClusterObservation } from './observation.ts'
 import type { ReconcileLoop } from './reconcile-loop.ts'
 
-/** Also for agents, which hold no datastore. */
+/** The desired state of etcd, k3s or k0s on this machine. Despite the name, it also applies to agents. */
 export type MemberOrder = Exclude<DistributionOrder, { readonly kind: 'none' }>
 
 export interface ReconcilerHandle {
@@ -25,69 +25,69 @@ export interface ReconcilerHandle {
 }
 
 /**
- * Methods throw DatastoreError for what a person can mend. `Desired` is what the order means here now, once
- * in each pass. Optional methods are for Kubernetes alone.
+ * The operations of one distribution. They throw DatastoreError for problems that an operator can fix. `Desired` is the
+ * local configuration that each pass derives from the order. Only k3s and k0s implement the optional methods.
  */
 export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   readonly kind: Order['kind']
   readonly service: Service
   readonly drainer: NodeDrainer
 
-  // --- the disk ---
+  // --- Data directory ---
   readonly data: { readonly path: string; readonly markerPath: string; readonly etcd: string }
   readData(): DataState
   isExternal?(order: Order): boolean
-  /** An interrupted founding left data that the program cannot start from. */
+  /** Whether an interrupted bootstrap left data from which k3s or k0s cannot start. */
   isHalfFounded?(order: Order): boolean
-  /** The data is of a first start that got nowhere yet: nobody relies on it. */
+  /** Whether the data comes from a first start that never completed, so that nothing depends on it. */
   isUnfinished?(order: Order): boolean
-  /** The datastore has removed this member, which the program's exit did not tell. */
+  /** Whether etcd has removed this member, in cases that the exit reason does not reveal. */
   wasRemoved?(): boolean
-  /** Why data has no marker, where that is known. */
+  /** Explains why the data has no marker file, if the reason is known, such as a k3s installed without muster. */
   explainForeign?(): DatastoreError | null
-  /** Reverts a restore that was cut off. @returns whether there was one */
+  /** Rolls back an interrupted restore, and returns whether there was one. */
   undoRestore?(order: Order): Promise<boolean>
-  /** All data, its marker last. @returns the new path */
+  /** Moves all data aside, the marker file last, and returns the new path. */
   setAside(epoch: number): Promise<string>
   aside(): string[]
   /**
-   * Rebuilds the datastore with this member alone, from a backup or this disk's data of an earlier epoch, of
-   * which a copy stays. Sets the marker last.
+   * Rebuilds the datastore as a single member, from a backup or from local data of an earlier epoch. It keeps a copy of
+   * the old data, and writes the marker file last.
    */
   reset(order: Order): Promise<void>
 
-  // --- a start ---
-  /** Downloads in the background. @returns whether all is here */
+  // --- Startup ---
+  /** Starts any necessary downloads in the background, and returns whether all files are available. */
   prepare(order: Order): boolean
   desired(order: Order): Promise<Desired>
-  /** @throws DatastoreError where the restart would fail: then nothing is ended */
+  /** Returns why a restart is needed, or null. If the restart would fail, it throws, and the process keeps running. */
   whyRestart(order: Order, desired: Desired): Promise<string | null>
-  /** @returns null: begin the pass again */
+  /** Prepares a start and returns the command to run, or null if the reconcile pass must be repeated. */
   start(order: Order, desired: Desired): Promise<Launch | null>
 
-  // --- what runs ---
+  // --- Monitoring and membership ---
   observe(order: Order): Promise<ClusterObservation>
   wrongCluster(order: Order, found: string, recorded: string): DatastoreError
-  /** @returns whether this learner votes now */
+  /** Tries to promote the local etcd learner, and returns whether it is now a voting member. */
   promote(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
-  /** Also reports problems. */
+  /** Returns why the running process must be stopped, or null. It also reports the problems that it finds. */
   whyEnd(order: Order, desired: Desired, observed: ClusterObservation): Promise<string | null>
-  /** Whether this member may work for the cluster. */
+  /** Whether this node has fully joined, so that it may run `maintain`. */
   isJoined(order: Order, observed: ClusterObservation): boolean
-  /** Such as removing departed nodes. @returns whether more is due soon */
+  /** Runs periodic tasks, such as removing departed nodes. Returns whether more work is pending. */
   maintain(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
-  /** The program exited by itself. */
+  /** Called when the process has exited unexpectedly. */
   onExit(): void
   close(): void
 
-  // --- what is reported ---
+  // --- Status reporting ---
   isHealthy(order: Order, observed: ClusterObservation): boolean
   isReady(order: Order, observed: ClusterObservation): boolean
   version(): string | null
   recorded?(): Pick<DistributionFacts, 'revision' | 'prepared' | 'snapshot'>
   readinessProblems(order: Order, observed: ClusterObservation, found: readonly HostProblem[]): HostProblem[]
 
-  // --- on request; the order is null where nothing is to run here ---
+  // --- API requests. `order` is null if the distribution should not run on this machine. ---
   kubeconfig(order: Order | null, address: string): Promise<string>
   save(order: Order, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>

@@ -1,6 +1,6 @@
 /**
- * Before any start, checks that this disk's data belongs to the order's datastore, and marks an empty disk. A
- * mistake would start one datastore beside another's data, or lose some (rules 4 and 8).
+ * Checks before every start that the local data belongs to the planned datastore, and writes the marker file if there
+ * is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8).
  */
 import type { DistributionOrder } from '../../../core/plan/orders.ts'
 import {
@@ -27,7 +27,7 @@ export interface OwnedData {
 type Order = ServerAndPeers &
   Pick<Extract<DistributionOrder, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
 
-/** @param isHalfMade see `isHalfFounded` in backend.ts */
+/** Throws on foreign or missing data, and moves obsolete data aside. `isHalfMade` marks an interrupted first start. */
 export async function ensureOwnData(
   data: OwnedData,
   order: Order,
@@ -38,7 +38,7 @@ export async function ensureOwnData(
   const wanted: Marker = { genesis, epoch }
   const { isPresent, marker } = data.read()
   const isOurs = isMember && sameDatastore(marker, wanted)
-  // The certified plan gave this data up: it dropped an earlier initialisation, or made this server an agent.
+  // The plan has abandoned this data if it has moved to a later epoch, or has demoted this server to an agent.
   const isGivenUp = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isHalfMade)
   if (isPresent && !isOurs && !(isGivenUp && (!isMember || action !== 'run'))) {
     await data.end('its data belongs to another datastore')
@@ -47,7 +47,7 @@ export async function ensureOwnData(
   }
   const wasRemoved = isMember && data.wasRemoved()
   if (wasRemoved && action !== 'join') {
-    // k3s would move its data away and join again by itself.
+    // Stop the process, or k3s would move its data away and rejoin on its own.
     await data.end('the datastore has removed its member')
     throw memberRemoved(data.path)
   }

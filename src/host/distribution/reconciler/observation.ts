@@ -1,9 +1,10 @@
+/** Defines the result of one poll of the local etcd, k3s or k0s. */
 import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
 
-/** With an external datastore, `voter` means that the API server can read it. */
+/** The cluster's state as seen from this machine. With an external datastore, `voter` means that the API is ready. */
 export interface ClusterObservation extends EtcdObservation {
-  /** etcd's cluster ID; with Kubernetes the hash of the servers' CA. */
+  /** etcd's cluster ID or, with Kubernetes, the hash of the server CA. */
   readonly clusterId: string | null
   readonly version: string | null
   /** The API server is ready, and others can join through it. */

@@ -1,6 +1,6 @@
 /**
- * The reconciler's order, and the problems of its last pass. A new order cuts a pass off before its next
- * irreversible step.
+ * Runs the reconcile loop, and holds the current order (the desired state) and the problems of the last pass. A new
+ * order aborts a running pass before its next irreversible step.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -14,7 +14,7 @@ export interface ReconcileSteps {
   readonly directory: string
   readonly pollFastMs: number
   begin(): Promise<unknown>
-  /** What it throws becomes a problem, and is retried. @returns how long nothing is due, milliseconds */
+  /** Runs one pass, and returns the milliseconds until the next. An exception is reported as a problem and retried. */
   reconcile(order: DistributionOrder | null): Promise<number>
   report(order: DistributionOrder | null): void
 }
@@ -26,7 +26,7 @@ export class ReconcileLoop {
   readonly #loop: ControllerLoop
   #order: DistributionOrder | null = null
   #problems: readonly HostProblem[] = []
-  /** When the program last started or an order came, in monotonic milliseconds. */
+  /** When the process last started or a new order arrived, in monotonic milliseconds. */
   #changedAt = 0
 
   constructor(driver: ReconcileSteps) {
@@ -63,7 +63,7 @@ export class ReconcileLoop {
     this.#loop.wake()
   }
 
-  /** Polls fast for a while, as a person may wait. */
+  /** Switches to fast polling for a while, because an operator may be waiting for the change. */
   noteChange(): void {
     this.#changedAt = performance.now()
   }
@@ -72,7 +72,7 @@ export class ReconcileLoop {
     return performance.now() - this.#changedAt < FAST_PHASE_MS ? this.#driver.pollFastMs : POLL_UNHEALTHY_MS
   }
 
-  /** Call this before every irreversible step. */
+  /** Aborts the pass if a newer order has arrived or the loop has stopped. Call this before every irreversible step. */
   throwIfSuperseded(order: DistributionOrder): void {
     if (this.#order !== order || this.stopped.aborted) throw new Superseded()
   }
@@ -82,7 +82,7 @@ export class ReconcileLoop {
   }
 
   async #begin(): Promise<Controller> {
-    // The caller's constructor must finish first.
+    // Yield first, so that the caller's constructor finishes before its callbacks run.
     await Promise.resolve()
     await this.#driver.begin().catch((error: unknown) => this.#fail(error))
     return { reconcile: () => this.#pass() }

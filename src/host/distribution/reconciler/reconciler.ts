@@ -1,12 +1,12 @@
 /**
- * Keeps this machine's etcd, k3s or k0s running: compares the order with disk, process and cluster, takes the
- * next step, and reports facts. A daemon that crashed continues at the same point:
+ * Keeps this machine's etcd, k3s or k0s running: compares the desired state with the disk, process and cluster,
+ * takes the next step, and reports the result. After a crash, the daemon resumes at the same step:
  *
  *     data is ours → program downloaded → ports free → files written → running → learner → voter → ready
  *
- * It never creates a datastore beside another's data, never writes "create" into a file that survives a
- * reboot, never starts anything without an order, and never deletes (rules 4 and 8). It restarts a program
- * only for another role or revision, or if it is of no use as it runs: the plan counts its servers (rule 6).
+ * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a
+ * reboot, never starts anything without an order, and never deletes data (rules 4 and 8). It restarts a program
+ * only for a new role or revision, or if it is already unusable, because the plan relies on it for quorum (rule 6).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -47,7 +47,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
-  /** How often this daemon has begun a founding anew, and when it may again. */
+  /** How often this daemon has restarted a failed bootstrap, and the earliest time for the next attempt. */
   #anew = { times: 0, notBefore: 0 }
 
   constructor(
@@ -82,7 +82,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   apply(order: DistributionOrder): void {
     const before = this.#loop.order
     if (!this.#loop.apply(order)) return
-    // News about other nodes does not reset the back-off.
+    // Only changes that affect this node reset the restart backoff.
     if (!isDeepStrictEqual(ownPart(order), before && ownPart(before))) this.#backend.service.forgetFailures()
   }
 
@@ -124,7 +124,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   async #pass(order: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
-    // A person may be moving away data that blocks a founding.
+    // Poll often while data is present, because an operator may be moving away data that blocks the bootstrap.
     if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
     const own = this.#isOwn(order) ? order : null
     const isPrepared = own === null || this.#backend.prepare(own)
@@ -152,7 +152,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
     if (!isPrepared) return POLL_BLOCKED_MS
-    // The last daemon may have crashed before its child became the program: the first search missed it.
+    // Search again: a child of a crashed daemon may not have called exec yet at the time of the first search.
     if (await service.adopt()) return this.#loop.pollMs()
     const launch = await this.#backend.start(order, desired)
     if (launch !== null) {
@@ -176,7 +176,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // A damaged member cannot hear of its removal. A joiner holds nothing that the others lack.
+        // A corrupt member cannot learn of its removal. If it is told to join, the other members have all of its data.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -200,7 +200,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   #isHalfFounded(order: Order): boolean {
     const backend = this.#backend
     if (backend.isHalfFounded?.(order) === true) return performance.now() >= this.#anew.notBefore
-    // Only what an earlier daemon left: a program that dies there at each start would fill the disk.
+    // Move aside only what a previous daemon left. Otherwise a crash loop during bootstrap would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)
@@ -257,7 +257,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     if (ready && !before.ready) this.#backend.service.forgetFailures()
     if (healthy !== before.healthy)
       this.#note(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
-    // Plain etcd is ready as soon as it is healthy.
+    // Standalone etcd needs no readiness event, because it is ready as soon as it is healthy.
     const { kind } = this.#backend
     if (isKubernetes(kind) && ready !== before.ready)
       this.#note(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})

@@ -1,4 +1,4 @@
-/** Turns the observation of one pass into facts, and tells whether they changed. */
+/** Converts the observations of a reconcile pass into the state reported to the core, and detects changes. */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionFacts } from '../../../core/plan/orders.ts'

@@ -1,4 +1,4 @@
-/** Holds problems back until they last: most of those during a start vanish by themselves. */
+/** Delays reporting some problems until they have persisted, because most startup problems resolve on their own. */
 import type { HostProblem, ProblemCode, ProblemRow } from '../../../core/base/problem.ts'
 import { ANSWER_PATIENCE_MS, LEADER_PATIENCE_MS, PATIENCE_MS } from '../timing.ts'
 
@@ -12,7 +12,7 @@ const OF_KUBERNETES: Readonly<Partial<Record<ProblemRow, number>>> = {
   'KIND.not-ready': ANSWER_PATIENCE_MS,
 }
 
-/** By code. Others are shown at once. */
+/** How long each problem code must persist before it is reported. Other problems are reported immediately. */
 const PATIENCE: Readonly<Partial<Record<ProblemCode, number>>> = {
   'datastore.address-missing': PATIENCE_MS,
   'datastore.no-member-reachable': PATIENCE_MS,
@@ -29,7 +29,7 @@ const PATIENCE: Readonly<Partial<Record<ProblemCode, number>>> = {
 export const isTransient = ({ code }: HostProblem): boolean => code in PATIENCE
 
 export class TransientProblems {
-  /** By code; monotonic milliseconds. */
+  /** When each problem code first appeared, in monotonic milliseconds. */
   #since: ReadonlyMap<string, number> = new Map()
 
   of(problems: readonly HostProblem[]): HostProblem[] {

@@ -1,3 +1,4 @@
+/** Creates the Service that runs k3s or k0s under systemd, OpenRC or muster's own supervisor. */
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { unusableBinary } from '../kubernetes/problems/kubernetes-problems.ts'
 import { KUBERNETES_END_GRACE_MS } from '../timing.ts'

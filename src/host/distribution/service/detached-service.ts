@@ -1,4 +1,4 @@
-/** Runs a program as a detached process, where there is no service manager. */
+/** Runs a program as a detached process that muster supervises itself, without a service manager. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
@@ -10,11 +10,11 @@ import { type SupervisedProgram, Supervisor } from './supervisor.ts'
 export interface DetachedProgram {
   readonly log: string
   readonly graceMs: number
-  /** @returns the PID, whoever started it */
+  /** Returns the PID of a running instance, even if a previous daemon started it. */
   find(): Promise<number | null>
   exitReason(output: string): ExitReason
   readonly withoutEtcd: RegExp | null
-  /** Why the kernel refuses the file. */
+  /** Builds the error that explains why the binary could not be executed. */
   unusable(binary: string, output: string): Promise<DatastoreError>
 }
 
@@ -37,7 +37,7 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
       try {
         return await startDetached(launch.binary, args, launch.environment, log, onExit)
       } catch (error) {
-        // Not the program's fault: its log could not be opened.
+        // Other errors, such as failing to open the log file, are not caused by the binary.
         if (!errorText(error).includes('spawn ')) throw error
         throw await program.unusable(launch.binary, errorText(error))
       }
@@ -71,7 +71,7 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
     adopt: () => supervisor.adopt(),
     async checkExit(now) {
       const hasEnded = supervisor.checkExit(now)
-      // Unhealthy programs log most.
+      // Rotate the log on every check, because an unhealthy program logs the most.
       log.rotate()
       return hasEnded
     },
@@ -81,16 +81,13 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
     },
     currentReason: async () => reasonWhileRunning(program, log.tail(supervisor.process?.logOffset ?? 0)),
     end: (why) => supervisor.end(why),
-    // After a reboot only muster starts it again.
+    // There is nothing to enable: after a reboot, muster starts the program itself.
     enable: async () => undefined,
     forgetFailures: () => supervisor.forgetFailures(),
   }
 }
 
-/**
- * k3s overwrites its command line and environment. But it still leads a session, and its output goes into
- * this file.
- */
+/** Finds the session leader whose stderr is the log file, because k3s overwrites its command line and environment. */
 export async function pidByOutput({ path }: Pick<OutputLog, 'path'>): Promise<number | null> {
   const own = await identity(path)
   if (own === null) return null

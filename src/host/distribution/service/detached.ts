@@ -1,6 +1,6 @@
 /**
- * A process that outlives the daemon: a crash or an upgrade of muster must not take a server down. The next
- * daemon finds it by program and data, then knows it by PID and start time.
+ * Starts and adopts processes that outlive the daemon, so that a crash or an upgrade of muster does not stop a server.
+ * The next daemon finds the process in /proc, and then tracks it by PID and start time.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,18 +15,18 @@ export interface DetachedProcess {
   readonly pid: number
   readonly args: readonly string[]
   readonly isAdopted: boolean
-  /** Size of the log at the start, or adoption. */
+  /** The size of the log file when the process was started or adopted. */
   readonly logOffset: number
-  /** Start or adoption; monotonic milliseconds. */
+  /** When the process was started or adopted, in monotonic milliseconds. */
   readonly since: number
   isRunning(): boolean
-  /** `code 1`, `signal SIGKILL`. */
+  /** Describes the exit status, such as `code 1` or `signal SIGKILL`. */
   howItEnded(): string
-  /** SIGTERM, and SIGKILL after `graceMs`. */
+  /** Stops the process with SIGTERM, followed by SIGKILL after `graceMs`. */
   end(graceMs: number): Promise<void>
 }
 
-/** Wakes the caller's loop. May come late, or more than once. */
+/** A callback that wakes the caller's loop after the process exits. It may be called late, or more than once. */
 export type OnExit = () => void
 
 export async function startDetached(
@@ -66,7 +66,7 @@ export async function startDetached(
   }
 }
 
-/** In this network namespace, because containers may share process IDs. */
+/** Finds a matching process in this network namespace only, because containers may share a PID namespace. */
 export async function findProcess(isIt: (pid: number) => Promise<boolean>): Promise<number | null> {
   const network = await readlink('/proc/self/ns/net')
   for (const entry of await readdir('/proc')) {
@@ -108,20 +108,20 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
   }
 }
 
-/** Device and inode identify a file under any path. */
+/** Returns the device and inode, which identify a file regardless of its path. */
 export async function identity(path: string): Promise<string | null> {
   const found = await stat(path).catch(() => null)
   return found === null ? null : `${found.dev}:${found.ino}`
 }
 
-/** In clock ticks since boot; null for a zombie or a process that is gone. */
+/** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
 function startTimeOf(pid: number): string | null {
   const fields = statOf(pid)
   const [state, startTime] = [fields[0], fields[19]]
   return state === 'Z' || state === 'X' || startTime === undefined ? null : startTime
 }
 
-/** True for every process that was started detached. */
+/** Whether the process is a session leader, as every detached process is. */
 export const leadsSession = (pid: number): boolean => statOf(pid)[3] === String(pid)
 
 /** Fields of /proc/PID/stat, from the third on. */

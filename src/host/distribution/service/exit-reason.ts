@@ -1,6 +1,6 @@
 /**
- * Finds in a program's last output why it exited. Lines are logrus' (`time=… level=… msg=…`), zap's JSON
- * (etcd), klog's (`E1125 12:00:00.000000 …`), or plain text (usage, panics).
+ * Determines from a program's last output why it exited. It parses logrus (`time=… level=… msg=…`), etcd's zap JSON,
+ * klog (`E1125 12:00:00.000000 …`), and plain text such as usage messages and panics.
  */
 import * as z from 'zod'
 import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
@@ -33,30 +33,30 @@ export type ExitCause =
 
 export interface ExitReason {
   readonly cause: ExitCause
-  /** One line, at most 300 characters. */
+  /** The relevant log line, truncated to 300 characters. */
   readonly text: string
-  /** That of the first exit in a row, if it was another: the later ones may only follow from it. */
+  /** The log line of the first exit in a crash loop, if it differs. Later exits may only be its consequences. */
   readonly first?: string
 }
 
 /**
- * How etcd reports data that a power cut or a disk has damaged. It repairs a log whose last entry was cut
- * off. Anything else fails at every start:
+ * Matches etcd's errors for data corrupted by a power cut or a bad disk. etcd repairs only a truncated last log
+ * entry. These errors recur at every start:
  *
- *     walpb: crc mismatch, wal: max entry size limit exceeded     an entry of the log is garbage
+ *     walpb: crc mismatch, wal: max entry size limit exceeded     an entry of the log is corrupt
  *     proto: illegal wireType, proto: Record: illegal tag         the same, in one of 25 such logs
  *     cannot use none as id                                       the log is empty
  *     failed to recover v3 backend from snapshot                  the database is gone, or older than its snapshot
- *     invalid database, failed to get all reachable pages         a page of the database is garbage
- *     Was the raft log corrupted, truncated, or lost?             the log lacks entries that the others count on
+ *     invalid database, failed to get all reachable pages         a page of the database is corrupt
+ *     Was the raft log corrupted, truncated, or lost?             the log lacks entries that it had acknowledged
  */
 const DAMAGE =
   /(?:walpb|wal|snap): crc mismatch|proto: (?:\w+: )?(?:illegal|wrong) |wal: max entry size limit exceeded|cannot use none as id|failed to recover v3 backend from snapshot|invalid database|failed to get all reachable pages|Was the raft log corrupted/
 
-/** Read-only after an error, or unreadable. About /proc and /sys the same words only mean a container. */
+/** Matches read-only and I/O errors of a disk. /proc and /sys are excluded, as containers make them read-only. */
 const UNWRITABLE = /^(?!.*\/(?:proc|sys)\/).*(?:read-only file system|input\/output error)/i
 
-/** k3s and k0s report disk errors alike. */
+/** The log patterns for disk errors, which are the same for etcd, k3s and k0s. */
 export const DISK_CAUSES: readonly (readonly [RegExp, ExitCause])[] = [
   [DAMAGE, 'damaged'],
   [/no space left on device|disk quota exceeded/, 'no-space'],
@@ -65,20 +65,20 @@ export const DISK_CAUSES: readonly (readonly [RegExp, ExitCause])[] = [
 
 export type CausePatterns = readonly (readonly [RegExp, ExitCause])[]
 
-/** From another machine. The program's own components refuse each other while they start. */
+/** Matches a connection refused by another machine. Refusals on loopback are normal while components start. */
 export const CONNECTION_REFUSED = /(?<!127\.0\.0\.1:\d{1,5}: (?:connect: )?)connection refused/
 
-/** @param causes patterns, the more telling first: a consequence may be logged before or after its cause */
+/** Finds the exit cause in a log. `causes` is in priority order, as a symptom may come before or after its cause. */
 export function findExitReason(causes: CausePatterns, output: string): ExitReason {
   const lines = output.split('\n').flatMap((line) => parseLine(line) ?? [])
   const grave = lines.filter(({ isGrave }) => isGrave)
-  // Only a removed member logs this. It may retry for minutes, so the line can be far up.
+  // Search the whole output for a member removal, because minutes of retries may follow that line.
   const isLast = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
   for (const [pattern, cause] of causes.filter(isLast)) {
     const found = lines.findLast(({ text }) => pattern.test(text))
     if (found !== undefined) return { cause, text: shortened(found.text) }
   }
-  // Info and warnings also repeat what other machines say, so they count only without errors.
+  // Try error lines first, because info and warning lines may only repeat errors of other machines.
   for (const group of [grave, lines.slice(-LINES_READ)]) {
     for (const [pattern, cause] of causes) {
       const found = group.findLast(({ text }) => pattern.test(text))
@@ -89,10 +89,10 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
   return { cause: 'other', text: shortened(last?.text ?? 'nothing') }
 }
 
-/** Where none is an error. */
+/** How many of the most recent log lines are searched if no error line matches. */
 const LINES_READ = 20
 
-/** Of a running program only the newest lines count, except for a removal, and for an etcd that has ended. */
+/** Finds a running program's current error in its latest log lines. A removal or a stopped etcd counts at any age. */
 export function reasonWhileRunning(
   { exitReason, withoutEtcd }: Pick<ProgramInfo, 'exitReason' | 'withoutEtcd'>,
   output: string,
@@ -113,7 +113,7 @@ const zapSchema = z.object({ level: z.string(), msg: z.string(), error: z.string
 function parseLine(line: string): Line | null {
   const text = line.trim()
   if (text === '') return null
-  // Between the two, k0s names the component.
+  // k0s logs other fields, such as the component, between `msg` and `error`.
   const logrus =
     /\blevel=(\w+) msg=("(?:[^"\\]|\\.)*"|\S+)(?:(?: \w+=(?:"(?:[^"\\]|\\.)*"|[^"\s]\S*))*? error=("(?:[^"\\]|\\.)*"|\S+))?/.exec(
       text,
@@ -131,7 +131,7 @@ function parseLine(line: string): Line | null {
   }
   const klog = /^([IWEF])\d{4} [\d:.]+\s+\d+ \S+\] (.*)$/.exec(text)
   if (klog !== null) return { text: klog[2] ?? '', isGrave: klog[1] === 'F' }
-  // A stack trace, or the list of all flags after a wrong one.
+  // Skip stack traces, and the usage text that follows an unknown flag.
   if (/^(goroutine |\S+\.go:\d+|--?\w|\S+\(.*\)$)/.test(text)) return null
   return { text, isGrave: /^(panic: |fatal error: |Incorrect Usage|error: |Error: )/.test(text) }
 }

@@ -1,7 +1,4 @@
-/**
- * systemd or OpenRC keeps k3s or k0s running, even without muster, which writes the unit, permits it to run,
- * and watches it.
- */
+/** Runs k3s or k0s under systemd or OpenRC, so that it survives muster. muster writes, starts and monitors the unit. */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -22,18 +19,18 @@ export interface ServiceStatus {
 }
 
 export interface EndedRun {
-  /** Such as `code 1`; null where the init system does not tell. */
+  /** The exit status, such as `code 1`, or null if the init system does not report it. */
   readonly how: string | null
   readonly output: string
 }
 
-/** Each role has a unit of its own, and only one of them may run. */
+/** The operations of systemd or OpenRC. The server and agent roles have separate units, and only one may run. */
 export interface InitSystem {
   readonly program: ProgramInfo
   unitPath(role: NodeRole): string
   environmentPath(role: NodeRole): string
   unitText(launch: Launch): string
-  /** Keeps the unit's command in effect; null where that is not needed. */
+  /** Returns a drop-in that stops other drop-ins from overriding the command, or null if none is needed. */
   dropIn(launch: Launch): { readonly path: string; readonly text: string } | null
   readonly unitMode: number
   reload(): Promise<void>
@@ -42,11 +39,11 @@ export interface InitSystem {
   stop(role: NodeRole): Promise<void>
   enable(role: NodeRole): Promise<void>
   disable(role: NodeRole): Promise<void>
-  /** Since the unit's last start, or the daemon's own. */
+  /** Returns the unit's recent output, since muster last started the unit or since the daemon started. */
   output(role: NodeRole): Promise<string>
-  /** The last one. By the time that muster notices an exit, the next run has usually begun. */
+  /** Returns the last run that exited. When muster notices an exit, the unit has usually been restarted already. */
   endedRun(role: NodeRole): Promise<EndedRun>
-  /** Limits the unit's log, where nobody else does. */
+  /** Rotates the unit's log file, if the init system does not. */
   rotate(): void
 }
 
@@ -61,7 +58,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
   let wasRemoved = false
 
   const isOurs = (text: string): boolean => text.includes(fileHeader(program))
-  /** A foreign unit of the same name is never started or stopped. */
+  /** Whether muster wrote the unit file. muster never starts or stops another unit with the same name. */
   const isOurUnit = async (which: NodeRole): Promise<boolean> =>
     isOurs((await readIfExists(manager.unitPath(which))) ?? '')
   const forgetFailures = (): void => {
@@ -78,7 +75,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
     if (isNew || isOther) await manager.reload()
   }
 
-  /** The environment holds secrets. Each start writes both files. */
+  /** Disables and deletes a unit and its environment file, which contains secrets. The next start rewrites both. */
   const retire = async (which: NodeRole): Promise<void> => {
     await manager.disable(which)
     for (const path of [manager.unitPath(which), manager.environmentPath(which)])
@@ -118,7 +115,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       for (const each of ROLES) {
         if (!(await isOurUnit(each))) continue
         const found = await manager.status(each)
-        // After a boot the unit waits for muster's permission, so there is no process to adopt.
+        // After a boot, the unit waits for muster's `may-run` file, so there is no process to adopt yet.
         if (found.pid === null && !(found.isActive && existsSync(permitPath(run)))) continue
         role = each
         seen = found
@@ -144,7 +141,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       return true
     },
     async start(launch) {
-      // Starting ours would only find the foreign one running.
+      // If a unit of the same name that muster did not write is running, starting muster's unit would have no effect.
       for (const each of ROLES) {
         const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
         if (isForeign && (await manager.status(each)).pid !== null)

@@ -1,4 +1,4 @@
-/** OpenRC, whose supervise-daemon restarts the program. */
+/** Manages the k3s or k0s service under OpenRC, whose supervise-daemon restarts the process when it exits. */
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
@@ -16,12 +16,12 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   const log = new OutputLog(paths.log)
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(dirname(paths.config), services[role], '.env')
-  /** supervise-daemon does not count them: each new PID is one. */
+  /** supervise-daemon does not report restarts, so each new PID counts as one restart. */
   let restarts = 0
   let last: number | null = null
   /** Where the last start's output begins. */
   let offset = log.size()
-  /** The output as it was in the pause before a restart, if muster looked then. */
+  /** The log as captured between an exit and the restart, if muster polled during that time. */
   let inPause: string | null = null
   return {
     program,
@@ -46,7 +46,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       offset = log.size()
       inPause = null
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
-      // It was started at boot, and waits for the permission that is there now.
+      // The service was started at boot and is waiting for the `may-run` file, which now exists.
       if ((await statusOf(services[role])) === STARTING) return
       await tool(kind, 'rc-service', services[role], 'start')
     },
@@ -63,7 +63,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     async endedRun() {
       const output = inPause ?? log.tail(offset)
       inPause = null
-      // supervise-daemon tells the exit code only to syslog.
+      // supervise-daemon reports the exit code only to syslog.
       return { how: null, output }
     },
     rotate: () => log.rotate(),

@@ -1,4 +1,4 @@
-/** What keeps k3s or k0s running: systemd, OpenRC, or muster itself. */
+/** Defines the interface to the supervisor that keeps k3s or k0s running: systemd, OpenRC or muster itself. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -9,45 +9,45 @@ import type { ExitReason } from './exit-reason.ts'
 export interface Launch {
   readonly role: NodeRole
   readonly binary: string
-  /** The same at every start. */
+  /** The arguments that are passed at every start. */
   readonly args: readonly string[]
-  /** For this start alone: they must not survive a reboot. */
+  /** Arguments for this start only, such as `--cluster-init`. They must not survive a reboot. */
   readonly extra: readonly string[]
   readonly environment: Readonly<Record<string, string>>
 }
 
 export interface Service {
-  /** Runs, or is about to, as of the last `adopt`, `start` or `checkExit`. */
+  /** Whether the process is running or starting, as of the last `adopt`, `start` or `checkExit`. */
   readonly isRunning: boolean
-  /** Why it does not stay up, once worth showing. */
+  /** The problem that explains why the process keeps exiting, or null if there is nothing to report yet. */
   readonly failure: HostProblem | null
-  /** It last exited because the cluster removed this member. */
+  /** Whether the process last exited because the etcd cluster removed this member. */
   readonly wasRemoved: boolean
-  /** End of the back-off, monotonic milliseconds. */
+  /** When the restart backoff ends, in monotonic milliseconds. */
   readonly restartAt: number
   adopt(): Promise<boolean>
-  /** Also rotates the log. @returns whether the program exited since the last check */
+  /** Returns whether the process has exited since the last check, and rotates its log. */
   checkExit(now: number): Promise<boolean>
   start(launch: Launch): Promise<void>
   currentReason(): Promise<ExitReason>
-  /** Also keeps its service manager from restarting it. */
+  /** Stops the process, and prevents the service manager from restarting it. */
   end(why: string): Promise<void>
-  /** At each boot, with these arguments: this machine is a member now. */
+  /** Enables the service at boot with these arguments. It is called once the machine has joined the cluster. */
   enable(launch: Launch): Promise<void>
   forgetFailures(): void
 }
 
 export interface ServiceOwner {
-  /** The program exited, or may have. */
+  /** Called when the process has exited or may have exited. */
   onExit(): void
   readonly note: WriteLog
-  /** Null where it is not worth showing yet. */
+  /** Converts an exit into a problem for the status, or returns null if the exit is not worth reporting yet. */
   exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null
 }
 
 export type ServiceManager = 'systemd' | 'openrc' | 'own'
 
-/** As sd_booted(3) and OpenRC's own scripts do it. */
+/** Detects the init system in the same way as sd_booted(3) and OpenRC's own scripts. */
 export function serviceManager(root = '/'): ServiceManager {
   if (existsSync(join(root, 'run/systemd/system'))) return 'systemd'
   if (existsSync(join(root, 'run/openrc'))) return 'openrc'

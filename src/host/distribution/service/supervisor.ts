@@ -1,4 +1,4 @@
-/** Keeps one detached process running, with a back-off. */
+/** Supervises one detached process, and computes an exponential backoff for its restarts. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { backOffMs } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -12,10 +12,10 @@ export interface ExitReport {
 }
 
 export interface SupervisedProgram {
-  /** Of an earlier daemon. */
+  /** Finds a process that a previous daemon left running. */
   find(onExit: OnExit): Promise<DetachedProcess | null>
   start(args: readonly string[], onExit: OnExit): Promise<DetachedProcess>
-  /** @param failures exits in a row */
+  /** Determines why the process exited. `failures` is the number of consecutive exits. */
   explainExit(ended: DetachedProcess, failures: number): ExitReport
   onExit(): void
   readonly note: WriteLog
@@ -35,7 +35,7 @@ export class Supervisor {
     this.#graceMs = graceMs
   }
 
-  /** As of the last {@link checkExit}. */
+  /** The running process, as of the last {@link checkExit}. */
   get process(): DetachedProcess | null {
     return this.#process
   }

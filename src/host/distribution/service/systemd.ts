@@ -1,4 +1,4 @@
-/** systemd, by `systemctl` and `journalctl`. */
+/** Manages the k3s or k0s service under systemd, using `systemctl` and `journalctl`. */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
@@ -10,8 +10,8 @@ import type { Launch } from './service.ts'
 import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
 /**
- * The last drop-in by name wins. Kairos' own provider leaves an override.conf on the persistent /etc, and k3s
- * would start with EdgeVPN's arguments. Ours is in /run, so that it does not outlive muster.
+ * The location of muster's drop-in. It sorts last to beat the override.conf that Kairos' provider leaves in /etc, which
+ * would start k3s with EdgeVPN's arguments. It is in /run, so that it does not persist once muster is removed.
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
@@ -23,7 +23,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(directory, program.services[role], '.service.env')
   const unit = (role: NodeRole): string => `${program.services[role]}.service`
-  // Older output may be about data that was moved aside since.
+  // The journal is read only from this time on, because older lines may refer to data that has been moved aside.
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
@@ -50,7 +50,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       )
       return parseShow(stdout)
     },
-    // Does not wait: systemd counts a server as started only when it is ready.
+    // Use --no-block, because systemd would otherwise wait until the server is ready.
     start(role) {
       sinceS = nowS()
       return systemctl(kind, 'start', '--no-block', unit(role))
@@ -63,17 +63,17 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     },
     output: (role) => journal(role, LINES),
     endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
-    // journald rotates.
+    // journald rotates the log itself.
     rotate: () => undefined,
   }
 }
 
-/** Of one run. */
+/** The maximum number of journal lines that are analysed for one run of the service. */
 const LINES = 200
-/** A k3s that has started again logs a thousand lines within seconds. */
+/** How many journal lines are searched for the last exit. A restarted k3s logs a thousand lines within seconds. */
 const LINES_SEARCHED = 3_000
 
-/** `systemctl show` forgets how a process ended once the next one starts. The journal has systemd's own lines. */
+/** Extracts the last exit status and its output from the journal, because `systemctl show` loses it on a restart. */
 export function endedRunIn(journal: string, unit: string): EndedRun {
   const runs = journal.split(new RegExp(`^${unit}: Scheduled restart job.*`, 'm'))
   const end = new RegExp(
@@ -83,10 +83,10 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   const run = runs.findLast((each) => end.test(each)) ?? journal
   const line = end.exec(run)?.[0] ?? ''
   const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
-  // systemd names no status of 0. `protocol`: the program exited so before it was ready.
+  // systemd does not log an exit status of 0. The result `protocol` means an exit with 0 before readiness.
   const clean = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
   const how = code === undefined ? clean : code === 'exited' ? `code ${status}` : `signal SIG${name}`
-  // Only systemd can tell why a program did not even begin.
+  // Drop systemd's own lines, except for "Failed at step", which explains why the binary could not be executed.
   const ofSystemd = new RegExp(
     `^${unit}: (?!Failed at step)|^(?:Start|Stopp|Failed to start).* managed by muster`,
   )

@@ -1,6 +1,6 @@
 /**
- * Units for systemd and OpenRC. Both wait for a file in /run: a machine that was removed, cloned or restored
- * must not start its datastore. A reboot removes that file, and the arguments for a single start.
+ * Generates the systemd and OpenRC units. Both wait for muster to create a file in /run, so that a removed, cloned or
+ * restored machine does not start its datastore. A reboot clears that file, and any one-time arguments.
  */
 import { join } from 'node:path'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
@@ -13,9 +13,9 @@ export interface UnitSettings {
   readonly binary: string
   readonly args: readonly string[]
   readonly environmentFile: string
-  /** muster's, in /run. */
+  /** muster's runtime directory for this distribution, under /run. */
   readonly run: string
-  /** Where there is no journal. */
+  /** The log file for init systems without a journal. */
   readonly log: string
 }
 
@@ -25,9 +25,9 @@ export const unitSettings = (
   environmentFile: string,
 ): UnitSettings => ({ program, role, binary, args, environmentFile, run, log })
 
-/** The program may start while this file exists. */
+/** Returns the path of the file that the unit waits for before it starts k3s or k0s. */
 export const permitPath = (run: string): string => join(run, 'may-run')
-/** Sets `MUSTER_K3S_START` or `MUSTER_K0S_START`, for one start. */
+/** Returns the path of the file that passes one-time arguments in `MUSTER_K3S_START` or `MUSTER_K0S_START`. */
 export const startPath = (run: string): string => join(run, 'start.env')
 export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.toUpperCase()}_START`
 
@@ -35,7 +35,7 @@ export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.t
 export const systemdCommand = (place: UnitSettings): string =>
   `${fileHeader(place.program)}\n[Service]\nExecStart=\n${execStart(place)}\n`
 
-/** With SELinux systemd executes no file that is labelled as data, as those below /var are. `env` may. */
+/** Directories that systemd may execute from under SELinux. Binaries elsewhere, as in /var, are run through `env`. */
 const FOR_PROGRAMS = /^\/(?:usr|opt|s?bin)\//
 const execStart = ({ program, binary, args }: UnitSettings): string => {
   const command = [...(FOR_PROGRAMS.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
@@ -108,7 +108,7 @@ start_pre() {
 `
 }
 
-/** Both init systems read assignments in double quotes, with the shell's escapes. */
+/** Formats an environment file. Both systemd and OpenRC accept double-quoted values with shell escapes. */
 export const environmentText = (
   program: ProgramInfo,
   environment: Readonly<Record<string, string>>,
@@ -117,7 +117,7 @@ export const environmentText = (
     .map(([name, value]) => `${name}="${value.replace(/[\\"`$]/g, '\\$&').replace(/\n/g, ' ')}"\n`)
     .join('')}`
 
-/** ExecStart gives `%` and `$` a special meaning (systemd.service(5)). */
+/** Quotes one ExecStart argument, in which `%` and `$` have a special meaning (systemd.service(5)). */
 function systemdWord(word: string): string {
   const escaped = word
     .replace(/\\/g, '\\\\')

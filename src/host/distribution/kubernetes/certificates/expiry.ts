@@ -1,7 +1,4 @@
-/**
- * Certificates of k3s and k0s last a year, and are renewed only at a start: all servers may lose theirs on
- * one day.
- */
+/** Checks when k3s and k0s certificates expire. They last a year and renew only at startup, so they expire together. */
 import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -14,19 +11,13 @@ import { certificatesEnd } from '../problems/warnings.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
-/** k3s renews only in the last 120 days, older releases in the last 90. */
+/** How long before expiry muster warns. k3s renews certificates only in their last 120 days (older releases: 90). */
 const WARNED_MS = 60 * DAY_MS
 
-/**
- * Without a clock battery a machine boots in 1970 or 2000. systemd sets at least its own build date, which is
- * later.
- */
+/** The earliest plausible time. Without an RTC, a machine boots in 1970 or 2000; systemd's build date is later. */
 const EARLIEST = Date.UTC(2022, 0, 1)
 
-/**
- * Before the CA is made, for ten years. Made in 2000, it would expire as soon as the clock is set, and no
- * restart renews it.
- */
+/** Throws if the clock is unset. A ten-year CA created in 2000 would expire once the clock is set, and never renew. */
 export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   if (now >= EARLIEST) return
   throw new DatastoreError({
@@ -37,13 +28,13 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   })
 }
 
-/** A start renews these along with all others. k0s workers renew theirs while they run. */
+/** One certificate per role that is renewed at startup with all the others. k0s workers renew theirs while running. */
 const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
   k3s: { server: 'server/tls/client-admin.crt', agent: 'agent/client-kubelet.crt' },
   k0s: { server: 'pki/admin.crt', agent: null },
 }
 
-/** The one that stands for all of this machine. Null if there is none to watch. */
+/** Reads the certificate whose expiry represents all of this machine's. Returns null if there is none to monitor. */
 export async function readCertificate(
   data: string,
   kind: KubernetesKind,
@@ -53,13 +44,13 @@ export async function readCertificate(
   return file === null ? null : await readIfExists(join(data, file))
 }
 
-/** Expired, or made while the clock was ahead. False for a file that is being written. */
+/** Whether the certificate is expired or not yet valid. Returns false if it cannot be parsed, as during a write. */
 export function isVoid(pem: string, now: number): boolean {
   const end = endOf(pem)
   return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > HOUR_MS)
 }
 
-/** @param path a certificate that each start renews */
+/** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */
 export async function expiryWarnings(
   role: KubernetesOrder['role'],
   { program }: Pick<KubernetesPaths, 'program'>,

@@ -1,8 +1,8 @@
 /**
- * Restarts k3s or k0s before its certificates expire, which would end an unattended cluster.
+ * Restarts k3s or k0s to renew its certificates before they expire, which would take down an unattended cluster.
  *
- * A server waits for its turn, like `muster run`. An agent need not: its pods run on. Certificates that are
- * invalid already are the business of void-watch.ts.
+ * A server first acquires the disruption lock, like `muster run`. An agent restarts at once, because its pods keep
+ * running. void-watch.ts handles certificates that are already invalid.
  */
 import { X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,9 +18,9 @@ import { isVoid, readCertificate } from './expiry.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
-/** People are warned earlier, and can pick the time. By now every release of k3s renews (expiry.ts). */
+/** How long before expiry the restart happens. Operators are warned earlier (expiry.ts), so they can pick a time. */
 const RENEWED_MS = 45 * DAY_MS
-/** From then on even where too few servers remain: without certificates there would be none. */
+/** This close to expiry, a server restarts even if that interrupts the quorum, since expiry would stop all servers. */
 const URGENT_MS = 30 * DAY_MS
 
 const PROGRAMS = { k3s: K3S, k0s: K0S } as const
@@ -36,14 +36,14 @@ export interface RenewalOptions {
 
 export class CertificateRenewal {
   readonly #options: RenewalOptions
-  /** The last restart was for this one. If it is still there, another would not help. */
+  /** The certificate that caused the last restart. If it is unchanged, another restart would not help. */
   #before: string | null = null
 
   constructor(options: RenewalOptions) {
     this.#options = options
   }
 
-  /** Every hour, on each machine at another minute. */
+  /** Checks the certificate hourly until aborted. A random initial delay staggers the machines. */
   async live(signal: AbortSignal): Promise<void> {
     for (let restMs = Math.random() * HOUR_MS; ; restMs = HOUR_MS) {
       await sleep(restMs, null, { signal, ref: false }).catch(() => undefined)
@@ -57,7 +57,7 @@ export class CertificateRenewal {
   async look(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = carryOut } = this.#options
     const order = this.#options.order()
-    // Without a service manager, whoever restarts muster restarts the program.
+    // Without a service manager there is no service to restart: k3s or k0s restarts together with muster.
     if (order === null || manager === 'own') return
     if ((order.kind !== 'k3s' && order.kind !== 'k0s') || order.action !== 'run') return
     const { kind, role } = order
@@ -96,7 +96,7 @@ export class CertificateRenewal {
   }
 }
 
-/** Outlives the daemon, so that a stopped service is also started. */
+/** Runs the restart command. It survives the daemon's exit, so that the service is not left stopped. */
 async function carryOut([program = '', ...command]: readonly string[]): Promise<boolean> {
   const options = { reject: false, cleanup: false, stdio: 'ignore' } as const
   return (await execa(program, command, options)).exitCode === 0

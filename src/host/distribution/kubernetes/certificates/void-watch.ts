@@ -1,20 +1,20 @@
 /**
- * Restarts k3s or k0s whose certificates have become invalid while it runs. A machine without a clock battery starts
- * with the time of its last shutdown, so the program keeps its certificates, and then a time server adds a year.
+ * Restarts k3s or k0s if its certificates become invalid while it runs. A machine without an RTC battery boots with the
+ * time of its last shutdown, so the certificates look valid at startup, and expire when NTP sets the clock.
  *
- * This needs no turn: no client gets into such a server, and nobody could tell that it is healthy.
+ * The restart does not take the disruption lock: no client can connect to the server, so it already counts as down.
  */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { isVoid, readCertificate } from './expiry.ts'
 
-/** A server with a wrong clock gives an agent another void certificate at each start. */
+/** The minimum time between restarts. A server with a wrong clock issues invalid certificates at every agent start. */
 const PAUSE_MS = 10 * 60_000
 
 type Program = Pick<KubernetesOrder, 'kind' | 'role'>
 
 export class VoidCertificateWatch {
   readonly #data: string
-  /** The start is about to renew this one, or could not. */
+  /** The certificate that was already invalid at the last start. Another restart would not help to renew it. */
   #voidAtStart: string | null = null
   #restartedAt = Number.NEGATIVE_INFINITY
 

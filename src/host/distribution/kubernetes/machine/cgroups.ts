@@ -1,6 +1,6 @@
 /**
- * Refuses an upgrade to Kubernetes 1.35 on cgroup v1, where the kubelet would not start, before the old
- * release ends: no server can go back a minor version.
+ * Rejects an upgrade to Kubernetes 1.35 or later on cgroup v1, where the kubelet would not start. The check runs before
+ * the old version is stopped, because a server cannot be downgraded by a minor version.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ import type { InstalledProgram } from '../program/program.ts'
 import type { LastStart } from '../start/last-start.ts'
 
 const REFUSED_SINCE_MINOR = 35
-/** A flag, or a key of the kubelet's configuration. */
+/** Matches the kubelet flag or configuration key that permits cgroup v1. */
 const TAKES_THEM_ALL_THE_SAME = /fail-?cgroupv1\W+false/i
 
 export async function checkCgroups(
@@ -38,7 +38,7 @@ export async function checkCgroups(
   )
 }
 
-/** People may have set it here. */
+/** Reads the user's drop-in files for k3s and the kubelet, in which cgroup v1 may be permitted. */
 async function peoplesFiles({ config, data }: KubernetesPaths): Promise<string[]> {
   const directories = [`${config}.d`, join(data, 'agent/etc/kubelet.conf.d')]
   const paths = directories.flatMap((directory) => namesIn(directory).map((name) => join(directory, name)))

@@ -1,7 +1,4 @@
-/**
- * No other network here may use the CIDRs of pods and services: packets would vanish. k3s and k0s do not
- * check that.
- */
+/** Detects local networks that overlap the pod or service CIDRs and would lose packets. k3s and k0s do not check. */
 import ipaddr from 'ipaddr.js'
 import { prefixLength } from '../../../../core/plan/mesh-addresses.ts'
 
@@ -12,9 +9,8 @@ export interface CidrOverlap {
 }
 
 /**
- * @param servers this machine may have no route to them yet
- * @param isFounded the cluster keeps its CIDRs. A wider network, as from DHCP or a VPN, is fine then: the
- * routes to pods are more specific
+ * Returns the first overlap with a local interface or a server, to which there may be no route yet. An existing cluster
+ * cannot change its CIDRs, so a wider network (from DHCP or a VPN) is then accepted: pod routes are more specific.
  */
 export function findCidrOverlap(
   ranges: Readonly<Record<CidrOverlap['flag'], readonly string[]>>,
@@ -37,7 +33,7 @@ export function findCidrOverlap(
   return null
 }
 
-/** False for invalid CIDRs, which the program itself reports. */
+/** Whether two CIDRs overlap. Invalid CIDRs return false, because k3s or k0s reports them. */
 function overlaps(a: string, b: string): boolean {
   if (!ipaddr.isValidCIDR(a) || !ipaddr.isValidCIDR(b)) return false
   const [one, other] = [ipaddr.parseCIDR(a), ipaddr.parseCIDR(b)]

@@ -1,4 +1,4 @@
-/** Finds a k3s or k0s from before muster, whose service holds the ports. Its data is never touched. */
+/** Detects a k3s or k0s that was installed without muster and would occupy its ports. Its data is never modified. */
 import { existsSync, lstatSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DatastoreError } from '../../datastore-problems.ts'
@@ -14,12 +14,12 @@ export function findExistingCluster(
 ): DatastoreError | null {
   const services = Object.values(program.services).filter((name) => isForeign(program, name, root))
   const hasData = isPresent && marker === null
-  // A unit from the operating system's image that never ran.
+  // Ignore a unit that came with the OS image but has never run.
   if (!hasData && (services.length === 0 || !existsSync(data))) return null
   return setUpBefore(program.kind, services, hasData ? server : null)
 }
 
-/** Units, and what exists where they start at boot. */
+/** For systemd and OpenRC: the unit file, and the link that exists if the unit is enabled. */
 const UNITS = [
   ['etc/systemd/system/NAME.service', 'etc/systemd/system/multi-user.target.wants/NAME.service'],
   ['etc/init.d/NAME', 'etc/runlevels/default/NAME'],

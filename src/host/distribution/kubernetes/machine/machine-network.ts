@@ -1,4 +1,4 @@
-/** Addresses and interfaces of this machine, as k3s and k0s must know them. */
+/** Reads this machine's addresses and network interfaces for the configuration of k3s and k0s. */
 import { isIPv4 } from 'node:net'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { parseKernelRoutes, readKernelRoutes } from '../../../net/mesh/pod-routes.ts'
@@ -10,23 +10,23 @@ import {
 import { isPrivateIp } from '../../../net/p2p/addresses/other-sites.ts'
 
 export interface MachineNetwork {
-  /** With the node's address. */
+  /** The network interface that has the node's address. */
   readonly interface: string | null
-  /** Like WireGuard's, which carries no pod addresses. */
+  /** Whether the node's interface is a tunnel such as WireGuard, which does not route pod addresses. */
   readonly isTunnel: boolean
   readonly mtu: number | null
-  /** IPv4; null where that is the node's own address, or there is none. */
+  /** The machine's IPv4 address on the LAN. It is null if there is none apart from the node's own address. */
   readonly lanAddress: string | null
-  /** `lanAddress`; null where to the others it is another machine. */
+  /** The node's external IP: `lanAddress`, or null if that is a private address and the servers are at other sites. */
   readonly outsideAddress: string | null
-  /** Of `lanAddress`, else of the node's own address. */
+  /** The network interface that has `lanAddress`, or else the one that has the node's address. */
   readonly lanInterface: string | null
   readonly ranges: readonly { readonly interface: string; readonly cidr: string }[]
 }
 
 /**
- * @param isAway all other servers are at other sites, where a private LAN address is some other machine:
- * nodes would send its traffic into the cluster
+ * Reads the local network setup. If all other servers are at other sites (`isAway`), a private LAN address is not
+ * advertised: it may belong to another host at those sites, whose traffic the nodes would capture.
  */
 export function readMachineNetwork(address: string, isAway = false): MachineNetwork {
   const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), hasNoWire)
@@ -48,7 +48,7 @@ export function machineNetworkOf(
     .flatMap(({ name, infos }) =>
       infos
         .filter((info) => info.family === 'IPv4' && !info.internal && !info.address.startsWith('169.254.'))
-        // kube-vip moves an address with a /32: only taken without another.
+        // Sort /32 addresses last, because they may be kube-vip's floating address.
         .sort((a, b) => Number(isAlone(a)) - Number(isAlone(b)))
         .map((info) => ({ name, address: info.address })),
     )[0]
@@ -71,7 +71,7 @@ export function machineNetworkOf(
 
 const isAlone = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
 
-/** The kernel's type ARPHRD_NONE (linux/if_arp.h): WireGuard, tun. */
+/** Whether the interface has the type ARPHRD_NONE (linux/if_arp.h), as WireGuard and tun devices do. */
 const hasNoWire = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
 
 function mtuOf(name: string): number | null {
@@ -79,7 +79,7 @@ function mtuOf(name: string): number | null {
   return text === null ? null : Number(text)
 }
 
-/** A VPN for all traffic has 0.0.0.0/1 and 128.0.0.0/1 instead of a default route. */
+/** Returns the default route's interface. The mask is checked to skip a full-tunnel VPN's 0.0.0.0/1 route. */
 function defaultRouteInterface(): string | null {
   try {
     const found = parseKernelRoutes(readKernelRoutes()).find(

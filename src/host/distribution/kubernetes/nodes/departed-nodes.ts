@@ -1,6 +1,6 @@
 /**
- * Removes nodes that left the plan: the Node, what else is bound to its name, and the etcd member. Then a
- * reinstalled machine can have the name again. Every server does this.
+ * Cleans up after machines that were removed from the plan: deletes their Node, related objects and etcd member, so
+ * that a reinstalled machine can reuse the name. Every server runs this cleanup.
  */
 
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -20,13 +20,13 @@ export interface ClusterClients {
   readonly etcd: { readonly client: EtcdClient; readonly url: string } | null
 }
 
-/** k3s' controllers remove the etcd member, the node password and the line in CoreDNS' hosts. */
+/** The Node finalizers with which k3s removes the etcd member, the node password and the CoreDNS hosts entry. */
 const K3S_FINALIZERS = ['wrangler.cattle.io/managed-etcd-controller', 'wrangler.cattle.io/node']
 
 export class DepartedNodes {
   readonly #patience: RemovalDelays
   readonly #surplus = new OrphanedMembers()
-  /** Names whose other objects were deleted since they last had a Node. */
+  /** Node names whose related objects, such as the node password, have been deleted since the Node was last seen. */
   readonly #forgotten = new Set<string>()
   /** Deleted Nodes that wait for finalizers. */
   readonly #leaving = new Map<string, { readonly since: number; readonly pushes: number }>()
@@ -41,7 +41,7 @@ export class DepartedNodes {
     reach: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Not `servers`: the plan lists a server there until its removal is finished.
+    // Use `members`, because the plan keeps a departing server in `servers` until its removal is complete.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
     for (const names of [this.#forgotten, this.#leaving])
@@ -78,11 +78,11 @@ export class DepartedNodes {
     if (!wasThere || now - since < this.#patience.removalMs) return false
     this.#leaving.set(name, { since: now, pushes: pushes + 1 })
     const others = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
-    // k3s handles a deletion only when the Node changes, and a new leader has missed it: change something.
+    // Touch the Node: k3s runs finalizers only on a change event, which a newly elected controller may have missed.
     if (pushes === 0)
       await api.patchNode(name, { metadata: { annotations: { 'muster.dev/left': `${now}` } } })
-    // k3s 1.21.3 was seen to lead and do nothing after its leader had died. Member and password are gone by
-    // now, and a stale line in CoreDNS' hosts does no harm.
+    // Remove stuck finalizers: k3s 1.21.3 was seen to stop running them after a leader change. The etcd member and the
+    // node password are already gone, and a stale CoreDNS hosts entry is harmless.
     else if (!hasMember && others.length < finalizers.length)
       await api.patchNode(name, { metadata: { finalizers: others, resourceVersion } })
     return false

@@ -1,9 +1,9 @@
 /**
- * Drains this machine's Node before a reboot, and uncordons it afterwards. An annotation marks a cordon as
- * muster's: a person's stays.
+ * Drains this machine's Node before a reboot, and uncordons it afterwards. An annotation marks muster's own cordon, so
+ * that an operator's cordon is never removed.
  *
- * The kubelet's rights are enough: it may cordon its own Node, and list and evict its own pods (node
- * authorizer, NodeRestriction).
+ * The kubelet's credentials are sufficient: the Node authorizer and NodeRestriction let a kubelet cordon its own Node,
+ * and list and evict its own pods.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -18,21 +18,21 @@ export const CORDONED = 'muster.dev/cordoned'
 
 export interface DrainOptions {
   connect(): Promise<KubernetesApi | null>
-  /** Null where no Kubernetes is to run here. @throws KubernetesApiError while that is unknown */
+  /** Returns this machine's Node name, or null if it has no Node. Throws KubernetesApiError while that is unknown. */
   name(): string | null
-  /** With 0 no pod is evicted. */
+  /** How long to wait for evicted pods to terminate. With 0, the Node is only cordoned. */
   readonly timeoutMs: number
-  /** This is the only Node: its pods have nowhere to go, and a disruption budget would keep it up for ever. */
+  /** Whether this is the only Node. Eviction is then skipped, because a disruption budget could block it forever. */
   isAlone?(): boolean
   readonly log: WriteLog
   readonly pauseMs?: number
 }
 
-/** Like kubectl, before a refused eviction is tried again. */
+/** The delay before retrying a refused eviction, which is the same as in `kubectl drain`. */
 const REFUSED_MS = 5_000
-/** Short, because a reboot waits for the pods. */
+/** The poll interval for terminating pods. It is short, because a reboot is waiting. */
 const LEAVING_MS = 1_000
-/** To reach the API server, even where no pod is evicted. */
+/** The minimum time for which a drain keeps trying to reach the API server, even with a drain timeout of 0. */
 const REACH_MS = 60_000
 const SHOWN = 4
 
@@ -128,7 +128,7 @@ export function nodeDrainer(drained: DrainOptions): NodeDrainer {
   }
 }
 
-/** Fails the patch where the Node changed meanwhile, perhaps by a person's cordon. */
+/** Returns a precondition that fails the patch if the Node has changed, for example through an operator's cordon. */
 const versionOf = ({ resourceVersion }: KubernetesNode): object =>
   resourceVersion === null ? {} : { resourceVersion }
 

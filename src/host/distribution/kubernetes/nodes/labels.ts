@@ -1,18 +1,15 @@
-/**
- * The plan's labels and taints for a node. Its kubelet registers with them; sync-labels.ts brings later
- * changes.
- */
+/** Computes a node's labels and taints from the plan. The kubelet registers with them; sync-labels.ts updates them. */
 import type { K3sRule } from '../../../../core/kubernetes/settings.ts'
 import { matchesRule } from '../../../../core/kubernetes/settings.ts'
 import type { NodeRole } from '../paths.ts'
 
 export interface LabelsAndTaints {
   readonly labels: Readonly<Record<string, string>>
-  /** `key=value:Effect` or `key:Effect`, sorted. */
+  /** The taints as sorted `key=value:Effect` or `key:Effect` strings. */
   readonly taints: readonly string[]
 }
 
-/** Later rules win. */
+/** Merges the labels and taints of all rules that match the node. Later rules override earlier rules. */
 export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role: NodeRole): LabelsAndTaints {
   const matching = rules.filter((rule) => matchesRule(rule, name, role))
   const taints = matching.flatMap((rule) => rule.taints)
@@ -22,10 +19,10 @@ export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role
   }
 }
 
-/** A Node has one taint for each key and effect: kubelet and API server refuse a second. */
+/** Reduces a taint to `key:Effect`, which Kubernetes requires to be unique on a Node. */
 export const withoutValue = (taint: string): string => taint.replace(/=[^:]*/, '')
 
-/** With other labels below kubernetes.io, a kubelet does not start (KEP 279); servers set those. */
+/** Whether a kubelet may set the label itself. Most kubernetes.io labels stop it from starting (KEP 279). */
 export function isForKubelet(label: string): boolean {
   const space = /^([^/]+)\//.exec(label)?.[1]
   if (space === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(space)) return true

@@ -1,6 +1,6 @@
 /**
- * Syncs labels and taints of Nodes with the plan's rules. An annotation lists what they set, and only that is
- * removed again. Also removes a stale external address.
+ * Reconciles Node labels and taints with the plan's rules, and removes stale external IPs. An annotation records the
+ * labels and taints that muster has set, and muster removes only those.
  */
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -8,7 +8,7 @@ import type { KubernetesApi, KubernetesNode } from '../api.ts'
 import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels.ts'
 
 export const GIVEN = 'muster.dev/given'
-/** k3s notes a Node's external address and its own arguments in these. */
+/** The Node annotations in which k3s records the external IP and its own command line. */
 const OUTSIDE = 'k3s.io/external-ip'
 const ARGUMENTS = 'k3s.io/node-args'
 
@@ -23,7 +23,7 @@ export async function syncLabelsAndTaints(
 ): Promise<string[]> {
   const changed: string[] = []
   for (const node of nodes) {
-    // A new Node has no role label yet.
+    // Also consult the plan, because a new Node has no role label yet.
     const isServer = node.isServer || order.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
     const patch = labelPatch(node, labelsAndTaintsFor(order.settings.rules, node.name, role))
@@ -34,7 +34,7 @@ export async function syncLabelsAndTaints(
   return changed
 }
 
-/** A merge patch (RFC 7386). */
+/** Returns the JSON merge patch (RFC 7386) that sets the wanted labels and taints, or null if nothing changes. */
 export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): object | null {
   const given = givenTo(node)
   const now = { labels: Object.keys(wanted.labels).sort(), taints: wanted.taints }
@@ -68,16 +68,16 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
 }
 
 /**
- * k3s leaves a former external address on the Node, as on an agent that was set up beside the servers and
- * then brought home. Load balancers would keep using it.
+ * Whether the Node has an external IP that is no longer configured, as after moving an agent to another site. k3s does
+ * not remove that IP, and load balancers would keep using it.
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // --node-ip is in the same file, so a note with it is complete.
+  // muster sets both flags in config.yaml, so --node-ip shows that the annotation includes that file's flags.
   return OUTSIDE in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
 }
 
-/** k3s reports its LAN address only at a start. A stale one may belong to another machine after months. */
+/** Updates the Node's external IP. k3s sets it only at startup, and DHCP may give the old IP to another machine. */
 export async function setExternalIp(
   { name, annotations }: KubernetesNode,
   address: string | null,

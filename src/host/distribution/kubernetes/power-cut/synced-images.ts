@@ -1,17 +1,17 @@
 /**
- * containerd records a layer as unpacked without syncing its files, and never looks at them again. So a power cut
- * in the next half minute breaks the image on this machine for good.
+ * Configures containerd to flush unpacked image layers to disk. By default, containerd neither flushes nor rechecks a
+ * layer, so a power cut within 30 s of unpacking corrupts the image on this machine permanently.
  *
- * The diff service's `sync_fs` covers pulled and imported images alike; `image_pull_with_sync_fs` only the former.
+ * The diff service's `sync_fs` covers pulled and imported images, whereas `image_pull_with_sync_fs` covers only pulls.
  */
 import { join } from 'node:path'
 import { writeIfChanged } from '../managed-files.ts'
 import { fileHeader, type ProgramInfo } from '../program/program-info.ts'
 
-/** It sorts first, so that a person's own drop-in wins. */
+/** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
 export const syncDropIn = (directory: string): string => join(directory, '00-muster.toml')
 
-/** @param format the version of the configuration that imports this directory: containerd refuses a higher one */
+/** Writes the drop-in. containerd rejects it if `format` is higher than the version of the importing configuration. */
 export async function writeSyncDropIn(program: ProgramInfo, directory: string, format: 2 | 3): Promise<void> {
   const text = `${fileHeader(program)}
 version = ${format}

@@ -1,7 +1,7 @@
 /**
- * A note beside the marker says that this datastore was never reported healthy. So no plan has recorded it, nobody
- * has joined it, and its founder may begin anew (rule 4). The order alone does not prove that: after a power cut
- * the founder's plan may be older than the others'. Data without the note counts as finished.
+ * Tracks an unfinished bootstrap with a flag file, which exists until the datastore is first reported healthy. Until
+ * then no plan has recorded the datastore and no server has joined it, so the bootstrap may start over (rule 4). The
+ * local plan cannot prove this, as it may be outdated after a power cut. Data without the file counts as finished.
  */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'

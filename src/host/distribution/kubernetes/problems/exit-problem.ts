@@ -1,3 +1,4 @@
+/** Maps the reason for an exit of k3s or k0s to the problem that `muster status` shows. */
 import { assertNever } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -47,7 +48,7 @@ export function kubernetesExitProblem(
     case 'token-mismatch':
       return tokenMismatch(kind, cluster)
     case 'token-refused':
-      // The next start uses the other token.
+      // The first rejection is not reported, because during a rotation the next start tries the other token.
       return failures < FAILURES_SHOWN ? null : tokenRefused(kind, text)
     case 'node-password':
       return nodePassword(kind, name)
@@ -68,7 +69,7 @@ export function kubernetesExitProblem(
     case 'newer-files':
       return newerFiles(kind, text, cluster)
     case 'other-settings':
-      // During a rollout another server may accept it next time.
+      // The first mismatch is not reported, because during a rollout the next start may reach an updated server.
       return failures < FAILURES_SHOWN ? null : otherSettings(kind, text)
     case 'no-space':
       return noSpace(text).problem

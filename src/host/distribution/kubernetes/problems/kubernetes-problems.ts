@@ -1,3 +1,4 @@
+/** Defines the problems that k3s and k0s can report, each with a message and a hint. */
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -12,7 +13,7 @@ import {
 import type { ExitReason } from '../../service/exit-reason.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
-// --- the program ---------------------------------------------------------------------------------------
+// --- Problems with the binary ---
 
 export const noBinary = (kind: KubernetesKind, looked: readonly string[]): DatastoreError =>
   failure(
@@ -32,7 +33,7 @@ export const noArtefact = (
     `add muster.distribution.download.${architecture} with its checksum, and apply the change with \`muster config apply FILE\``,
   )
 
-/** On this machine, not in the configuration or on the network. */
+/** Download errors that are caused by the local disk, not by the configuration or the network. */
 const OWN_FAULTS: ReadonlySet<ContentError['code']> = new Set([
   'MUSTER_E_CONTENT_FILE',
   'MUSTER_E_CONTENT_SPACE',
@@ -114,7 +115,7 @@ export const wrongVersion = (
     `put ${kind} ${wanted} there, or on one server, from which the other machines get it`,
   )
 
-// --- configuration -------------------------------------------------------------------------------------
+// --- Problems with the configuration ---
 
 export const reservedArgument = (kind: KubernetesKind, flag: string, where: string): DatastoreError =>
   failure(
@@ -198,7 +199,7 @@ export const hookFailed = (
     'correct the command in this machine’s configuration; muster keeps trying',
   )
 
-// --- other servers -------------------------------------------------------------------------------------
+// --- Problems with joining the cluster ---
 
 export const noTarget = (kind: KubernetesKind): DatastoreError =>
   failure(
@@ -401,7 +402,7 @@ export const keepsFailing = (
     `${logsOf(name)} shows its full output; ${kind} is started again and again, so it comes up once the cause is gone`,
   ).problem
 
-// --- this machine --------------------------------------------------------------------------------------
+// --- Problems with the local machine ---
 
 export const portTaken = (kind: KubernetesKind, address: string, port: number): DatastoreError =>
   failure(

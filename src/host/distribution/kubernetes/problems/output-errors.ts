@@ -1,10 +1,10 @@
-/** When servers refuse k3s or k0s, it does not exit: it retries every few seconds, and tells only its log. */
+/** Scans the log of a running k3s or k0s for errors. A node that the servers reject only logs that and retries. */
 
 import type { ExitCause, ExitReason } from '../../service/exit-reason.ts'
 import type { Service } from '../../service/service.ts'
 import { COMPLAINT_MS, COMPLAINT_PATIENCE_MS } from '../../timing.ts'
 
-/** Other errors are normal during a start. */
+/** The errors worth reporting while k3s or k0s is still running. Other errors are normal during startup. */
 const TELLING: ReadonlySet<ExitCause> = new Set([
   'token-refused',
   'token-mismatch',

@@ -1,4 +1,4 @@
-/** Problems of a machine that gets k3s from the official release. */
+/** Defines the problems that a machine reports while it obtains an official k3s release. */
 import { K3S_FILES, type ReleaseArchitecture } from '../../../../core/kubernetes/k3s-release.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import { OriginError } from '../../../downloads/origin.ts'
@@ -25,7 +25,7 @@ export const onlyAgentHas = (name: string, version: string): DatastoreError =>
     `put that binary on one server as /usr/local/bin/k3s, or let muster download it: \`muster config set distribution.version ${version}\``,
   )
 
-/** @param lack why the machine's own binary will not do; the problem keeps its code */
+/** Adds a download error to the problem that made the download necessary, and keeps that problem's code. */
 export function downloadFails(
   { problem }: DatastoreError,
   version: string,

@@ -1,3 +1,4 @@
+/** Defines the problems that k3s and k0s report for snapshots, restores and cluster resets. */
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { type DatastoreError, failure } from '../../datastore-problems.ts'

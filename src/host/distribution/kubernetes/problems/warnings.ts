@@ -1,3 +1,4 @@
+/** Defines the warnings about a running k3s or k0s, each with a message and a hint. */
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 
@@ -51,7 +52,7 @@ export const certificatesEnd = (
 
 export const podsCutOff = (service: string): HostProblem => ({
   code: 'k3s.pods-cut-off',
-  // An error would halt a rollout of settings, which restarts k3s and so mends this.
+  // This is only a warning, because an error would halt the settings rollout that restarts k3s and fixes the problem.
   severity: 'warning',
   message:
     'pods on this machine cannot reach pods on other machines: their network was lost when the mesh interface was created again',

@@ -1,4 +1,4 @@
-/** Which files the settings name by checksum, and which stay on this disk. */
+/** Determines which binaries and image archives the settings refer to, and which must be kept on this machine. */
 import { type KubernetesSettings, manifestsOf } from '../../../../core/kubernetes/settings.ts'
 import type { LastStart } from '../start/last-start.ts'
 import { ownArchitecture } from './elf.ts'
@@ -6,7 +6,7 @@ import { ownArchitecture } from './elf.ts'
 export interface NamedArtefacts {
   /** SHA-256 of the program for this architecture. */
   readonly own: string | null
-  /** Other machines' files included. */
+  /** The SHA-256 of every binary and image archive in the settings, including other architectures. */
   readonly all: readonly string[]
 }
 
@@ -18,7 +18,7 @@ export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArt
   }
 }
 
-/** Of the settings, of what runs, and of what ran before: a person may go back. Manifests never do. */
+/** Returns the checksums of configured and running files, and of the previous binary and images for a rollback. */
 export function keptArtefacts(named: readonly KubernetesSettings[], started: LastStart | null): string[] {
   const ran = started === null ? [] : [...started.artefacts, ...started.before]
   const manifests = named.flatMap(manifestsOf).map(({ sha256 }) => sha256)
@@ -27,7 +27,7 @@ export function keptArtefacts(named: readonly KubernetesSettings[], started: Las
   ].sort()
 }
 
-/** @param supplied SHA-256 of a download that the settings do not name */
+/** Returns the file checksums to record for a start. `supplied` is that of a k3s which the settings do not list. */
 export function artefactsToNote(
   settings: KubernetesSettings,
   last: LastStart | null,

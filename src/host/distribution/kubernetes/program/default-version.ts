@@ -1,6 +1,6 @@
 /**
- * Notes which k3s a machine without its own runs while the settings name no version. It is what the machine
- * "came with": a later muster does not change it, and the rollback of an upgrade returns to it.
+ * Stores the k3s version that a machine without preinstalled k3s runs if the settings specify no version. Updating
+ * muster does not change this default, and rolling back a k3s upgrade returns to it.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -8,7 +8,7 @@ export type ProgramFormat =
   | { readonly kind: 'script' }
   | { readonly kind: 'none' }
 
-/** In Go's words; null where there is no k3s for it. */
+/** Returns this machine's architecture as a GOARCH name, or null if k3s does not support it. */
 export function ownArchitecture(arch: string = process.arch): Architecture | null {
   switch (arch) {
     case 'x64':
@@ -42,5 +42,5 @@ export function programFormat(head: Uint8Array): ProgramFormat {
   return { kind: 'elf', architecture: MACHINES[machine] ?? 'other' }
 }
 
-/** e_machine. */
+/** Maps the ELF header's `e_machine` field to an architecture. */
 const MACHINES: Readonly<Record<number, Architecture>> = { 40: 'arm', 62: 'amd64', 183: 'arm64' }

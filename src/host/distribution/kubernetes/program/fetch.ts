@@ -1,4 +1,4 @@
-/** Gets large files from their URL, another machine or a bundle. */
+/** Fetches large files from a URL, another machine or an offline bundle, and caches file checksums. */
 import { stat } from 'node:fs/promises'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
@@ -14,7 +14,7 @@ export interface FetchOptions {
   onProblem(problem: HostProblem | null): void
 }
 
-/** @param key of the configuration that names the file */
+/** Fetches a file into the content store. `key` is the file's configuration key, for error messages. */
 export const fetchArtefact = (
   kind: KubernetesKind,
   store: Pick<ArtefactStore, 'ensure'>,

@@ -1,6 +1,6 @@
 /**
- * Gets k3s or k0s from a server, which has all rights over other machines anyway. An agent joins by the token
- * alone, and must not choose what others run as root.
+ * Requests the k3s or k0s binary from the servers, which already have full control over other machines. Agents are not
+ * asked: they need only the network token to join, and must not choose what other machines run as root.
  */
 import * as z from 'zod'
 import type { StatusDocument } from '../../../../core/status/status.ts'
@@ -20,7 +20,7 @@ export type ProgramOffer = z.infer<typeof programOfferSchema>
 
 export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promise<ProgramOffer | null>
 
-/** The leader first. Only some may have the new version. */
+/** The maximum number of servers to ask, leader first. During an upgrade, only some may have the new version. */
 const ASKED_MAX = 7
 const ANSWER_MS = 15_000
 
@@ -47,7 +47,7 @@ export async function askServers(
       for await (const item of await ask(id, { about: 'program', ...request }, signal))
         return programOfferSchema.parse(item)
     } catch {
-      // It is offline, or its release does not know the question.
+      // Try the next server: this one is offline, or its muster version does not support the request.
     }
   }
   return null

@@ -1,23 +1,23 @@
-/** Asks other machines which k3s they have, before this one downloads any. */
+/** Asks the other machines which k3s version they have, before this machine downloads a release. */
 import * as z from 'zod'
 import type { StatusDocument } from '../../../../core/status/status.ts'
 import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
 export const holdingRequestSchema = z.object({
   arch: programRequestSchema.shape.arch,
-  /** Null asks for the version that the machine runs while the settings name none. */
+  /** The wanted k3s version. Null asks which version the machine runs if the settings specify none. */
   version: programRequestSchema.shape.version,
-  /** The asker cannot download it, so a server of another architecture is to try. */
+  /** Whether the requester's download is failing, so that a server of another architecture should download it. */
   isStuck: z.boolean(),
 })
 export type HoldingRequest = z.infer<typeof holdingRequestSchema>
 
 const holdingSchema = z.object({
-  /** A version that was asked for by name counts only if its file fits the asker's architecture. */
+  /** The k3s version that the machine has. A specifically requested version must also match the architecture. */
   has: z.string().max(128).nullable(),
-  /** The release that this server has chosen for a new cluster, because no machine has any. */
+  /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),
-  /** Of the version that was asked for, if this server knows it. */
+  /** The checksum of the requested version's binary, if this server knows it. */
   sha256: programOfferSchema.shape.sha256.nullable(),
 })
 export type Holding = z.infer<typeof holdingSchema>
@@ -28,11 +28,11 @@ export interface Holder {
   readonly id: string
   readonly name: string
   readonly isServer: boolean
-  /** Null if it did not tell. */
+  /** The machine's response, or null if it did not respond. */
   readonly holding: Holding | null
 }
 
-/** @returns the leader first; all servers, but only those agents that are alive */
+/** Asks all servers, and with `members` also all live agents, which k3s they have. The leader is listed first. */
 export type AskHoldings = (
   request: HoldingRequest,
   whom: 'servers' | 'members',

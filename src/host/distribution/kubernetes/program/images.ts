@@ -1,6 +1,4 @@
-/**
- * Puts image archives where k3s or k0s imports them at its start; k3s since January 2025 also while it runs.
- */
+/** Places image archives where k3s or k0s imports them at startup. Since January 2025, k3s also imports at runtime. */
 import { existsSync } from 'node:fs'
 import { open, rename } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -10,7 +8,7 @@ import { notHere, wrongChecksum } from '../problems/kubernetes-problems.ts'
 import { type FetchOptions, fetchArtefact } from './fetch.ts'
 import { type ProgramSources, replaceFile } from './program.ts'
 
-/** k3s tells the compression by these extensions alone, in lower case. */
+/** The file extensions from which k3s detects an archive's format. They must be in lower case. */
 const TOLD = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
 
 const COMPRESSED = [

@@ -1,4 +1,4 @@
-/** Inspects a k3s or k0s binary that a person names: architecture, version, checksum. */
+/** Reads the architecture, version and checksum of a k3s or k0s binary that the user supplies. */
 import { access, constants } from 'node:fs/promises'
 import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
@@ -13,7 +13,7 @@ export interface ProgramFile {
   readonly path: string
   readonly arch: Architecture
   readonly sha256: string
-  /** Null for another architecture. */
+  /** The version that the binary reports, or null if it is for another architecture and cannot be run. */
   readonly version: string | null
 }
 

@@ -1,11 +1,11 @@
 /**
- * Gets k3s for a machine that lacks it, where the settings name no download.
+ * Obtains k3s for a machine that lacks it, if the settings specify no download.
  *
- *     which version   the settings' → what it ran → the datastore's members' → any server's → the tested release
- *     from where      an earlier download → a server that has it → the official release
+ * The version comes from the first of: the settings, this machine's last run, the datastore members, any server, and
+ * muster's tested release. The binary comes from an earlier download, a server, or else the official release.
  *
- * Only servers are believed. A choice from before the datastore exists is made again afterwards, so that
- * machines whose musters were tested with different releases still run one version.
+ * Only servers are trusted. A version that was chosen before the datastore existed is chosen again afterwards, so that
+ * machines with different muster versions still agree on one k3s version.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -35,24 +35,24 @@ export interface SupplyOptions {
   readonly source: ReleaseSource
   readonly origin: OriginOptions
   readonly askHoldings: AskHoldings
-  /** In bundles that were loaded on this machine, the newest first. */
+  /** Lists the k3s binaries in the offline bundles loaded on this machine, newest first. */
   bundled(): readonly { readonly version: string; readonly arch: string | null; readonly sha256: string }[]
 }
 
-/** For machines that do not tell what they have. They all get the plan within seconds. */
+/** How long to wait for other machines to report their k3s version. Live machines get the plan within seconds. */
 const SILENCE_MS = 30_000
-/** An attempt waits this long for its download. Then it ends, and the next one looks around again. */
+/** How long one attempt waits for the background download. The next attempt checks the other sources again. */
 const ATTEMPT_MS = 2_000
-/** Many machines may ask at once, and each look runs the binary. */
+/** How long the local k3s version is cached. Many machines may ask at once, and each check runs the binary. */
 const OWN_MS = 2_000
 
-/** The settings' version; null if they name none. */
+/** The k3s version in the settings, or null if they specify none. */
 type Named = string | null
 
 interface Search {
-  /** Of the download that it has begun. */
+  /** The k3s version that is being downloaded, or null if no download has started. */
   version: string | null
-  /** Monotonic milliseconds; null while it waits for nobody. */
+  /** When the wait for other machines began, in monotonic milliseconds. It is null if there is no wait. */
   waitsSince: number | null
 }
 
@@ -78,9 +78,8 @@ export class K3sSupply {
   }
 
   /**
-   * One attempt, which a download outlasts.
-   * @param lack why this machine's own binary will not do
-   * @throws DatastoreError also while all is well, and the file is on its way
+   * Makes one attempt to obtain k3s; a download continues in the background. `localError` says why the local binary is
+   * unusable. It also throws a DatastoreError while a download is making normal progress.
    */
   async find(named: Named, arch: Architecture, lack: unknown, how: FetchOptions): Promise<InstalledProgram> {
     const order = this.#order()
@@ -101,7 +100,7 @@ export class K3sSupply {
     if (named === null && order.clusterId !== null) await writeDefaultVersion(paths.state, version)
     if (sha256 !== null) {
       this.#found.set(named, { version, sha256 })
-      // Machines without internet may depend on this copy. If it fails, they say so themselves.
+      // Share the binary with machines that have no internet access. If sharing fails, those machines report it.
       void store.offer(sha256, program.path).catch(() => undefined)
     }
     this.#endDownload(search, arch)
@@ -109,25 +108,25 @@ export class K3sSupply {
     return program
   }
 
-  /** True once, when the datastore has come to exist since a version was chosen. */
+  /** Returns true once if the k3s version was chosen before the datastore existed, and the datastore now exists. */
   mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
     if (!this.#choseEarly || clusterId === null) return false
     this.#choseEarly = false
     return true
   }
 
-  /** SHA-256 of the program that it has found for these settings. */
+  /** Returns the SHA-256 of the k3s binary that was obtained for these settings, if any. */
   checksumFor({ version, artefacts }: KubernetesSettings): string | null {
     return artefacts.length > 0 ? null : (this.#found.get(version)?.sha256 ?? null)
   }
 
-  /** Files that must stay on this disk. */
+  /** Returns the checksums of the k3s binaries that must be kept in the content store. */
   kept({ settings, prepare }: KubernetesOrder): string[] {
     const found = [settings, prepare.settings].flatMap((each) => this.checksumFor(each) ?? [])
     return [...found, ...this.#downloads.checksums()]
   }
 
-  /** For another machine. */
+  /** Answers another machine's query about which k3s version this machine has. */
   async holding({ arch, version, isStuck }: HoldingRequest): Promise<Holding> {
     const order = this.#order()
     const own = await this.#ownVersion()
@@ -143,7 +142,7 @@ export class K3sSupply {
       const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
       return { ...NO_HOLDING, has: isHere ? version : null, sha256 }
     }
-    // No member can make a server download anything but the cluster's own release.
+    // Other machines can make this server download only the cluster's own k3s version.
     const isOfCluster = [...named, standing, chose].includes(version) && k3sVersion(version) !== null
     const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
     return { ...NO_HOLDING, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
@@ -153,9 +152,9 @@ export class K3sSupply {
     this.#downloads.stop()
   }
 
-  // --- which version ---
+  // --- Choosing the version ---
 
-  /** Null while that is not known. */
+  /** Chooses the k3s version if the settings specify none. Returns null while it cannot be determined yet. */
   async #defaultVersion(
     order: KubernetesOrder,
     arch: Architecture,
@@ -165,7 +164,7 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // It must start again while all others are off, also if it got its k3s before there were such notes.
+    // Reuse the version that last ran, so that a machine without default-version.json can start while others are off.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const founds = order.clusterId === null && order.role === 'server'
@@ -185,20 +184,20 @@ export class K3sSupply {
     return firstTold(servers, 'has') ?? standing ?? this.#testedVersion(others, search)
   }
 
-  /** For a new cluster whose servers have no k3s, as far as they have told. */
+  /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
   #testedVersion(others: readonly Holder[], search: Search): string | null {
     const { version } = this.#options.source.tested
-    // A person who has put another k3s there does not want this one, and no cluster can go back later.
+    // An operator who installed another k3s on an agent probably wants that version, and k3s cannot be downgraded.
     for (const { name, holding } of others)
       if (holding?.has != null && holding.has !== version) throw onlyAgentHas(name, holding.has)
     return search.version !== null || haveAllTold(others) || hasWaited(search) ? version : null
   }
 
-  /** What this machine runs, or would run, while the settings name no version. */
+  /** Returns the k3s version that this machine runs, or would run, if the settings specify no version. */
   #standingVersion(order: KubernetesOrder | null, own: string | null): string | null {
     const { state } = this.#sources.paths
     const ran = readStarted(state)?.k3s ?? null
-    // A person may have replaced the binary, which counts from the next start on.
+    // Prefer the running version, because a replaced binary takes effect only at the next start.
     if (own !== null) return order?.version === null ? (ran ?? own) : own
     return readDefaultVersion(state) ?? ran ?? this.#options.bundled()[0]?.version ?? null
   }
@@ -215,7 +214,7 @@ export class K3sSupply {
     return this.#own.version
   }
 
-  // --- from where ---
+  // --- Fetching the binary ---
 
   async #get(
     file: ReleaseFile,
@@ -258,7 +257,7 @@ export class K3sSupply {
   }
 }
 
-/** A binary that is broken, or missing where `distribution.bin` names it, is for a person to mend. */
+/** Whether a download may fix the problem. A broken binary or a wrong `distribution.bin` is left to the operator. */
 export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
   code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
 
@@ -267,7 +266,7 @@ const firstTold = (holders: readonly Holder[], key: keyof Holding): string | nul
 
 const haveAllTold = (holders: readonly Holder[]): boolean => holders.every(({ holding }) => holding !== null)
 
-/** Begins the wait, if none has begun. */
+/** Whether the wait for other machines' responses has timed out. The first call starts the timer. */
 function hasWaited(search: Search): boolean {
   const now = performance.now()
   search.waitsSince ??= now

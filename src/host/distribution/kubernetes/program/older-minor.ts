@@ -1,6 +1,6 @@
 /**
- * Keeps settings that name no version, and a boot that fell back, from taking this machine back a minor version.
- * Only the machine knows which binary it came with, so the servers cannot refuse that beforehand.
+ * Prevents a Kubernetes minor version downgrade when the settings stop specifying a version, or the OS falls back to an
+ * older image. The servers cannot check this in advance, because only the machine knows its preinstalled version.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +19,7 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // With the same settings an older binary came with the operating system, whose rollback has its own guard.
+  // If the settings are unchanged, an older binary comes from an OS rollback, which has its own check.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
@@ -32,14 +32,14 @@ export function unlessOlderMinor(
 }
 
 /**
- * For an earlier operating system that runs unasked, with an older binary. The machine runs the version that it ran
- * before, if it can get that, and else none.
+ * Prevents a downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The machine
+ * runs its previous version if it can obtain it, and otherwise does not start Kubernetes.
  *
- * A file remembers the refusal. The upgrade that is to mend the machine may fail and end in the same system, which
- * then looks like the one from just before.
+ * The refusal is stored in a file, because a failed repair upgrade can return to the same image, which would then look
+ * like an ordinary rollback.
  */
 export class FallbackGuard {
-  /** Once true, the version that ran is to be fetched. */
+  /** Whether an older binary was rejected, so that the previously running version must be fetched. */
   hasRefused = false
   readonly #kind: KubernetesKind
   readonly #state: string
@@ -51,14 +51,14 @@ export class FallbackGuard {
     this.#isStandIn = isStandIn
   }
 
-  /** @param ran the version of `last`, as far as it is fetched @returns null if `own` may run */
+  /** Returns null if the OS image's binary (`own`) may run, or else the previous version (`ran`) or a problem. */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own
     if (program === null || !isStepBack(last.k3s, program.version)) return null
     const kind = this.#kind
     const note = join(this.#state, `refused-${program.version.replaceAll('/', '-')}`)
     if (!this.#isStandIn && !existsSync(note)) return null
-    // On a disk that refuses it, this boot is guarded all the same.
+    // If the file cannot be written, the downgrade is still prevented for this boot.
     if (!this.hasRefused) void writeDurably(note, '').catch(() => undefined)
     this.hasRefused = true
     if (ran?.program != null) return ran

@@ -1,4 +1,4 @@
-/** Downloads program and images while the old version runs, and offers them to other nodes. */
+/** Downloads the k3s or k0s binary and images while the old version keeps running, and shares them with other nodes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -11,7 +11,7 @@ import { findProgram, type InstalledProgram, type ProgramSources } from './progr
 import { unpackAhead } from './unpacked-versions.ts'
 
 export interface PreparedProgram {
-  /** Null until all files are here. */
+  /** The verified binary, or null until the binary and all images have been downloaded. */
   readonly program: InstalledProgram | null
   readonly problem: HostProblem | null
 }
@@ -20,7 +20,7 @@ const NOTHING: PreparedProgram = { program: null, problem: null }
 
 interface Task {
   readonly abort: AbortController
-  /** Monotonic milliseconds; null while an attempt runs. */
+  /** When the last attempt ended, in monotonic milliseconds. It is null while an attempt is running. */
   endedAt: number | null
   result: PreparedProgram
 }
@@ -31,14 +31,14 @@ export class Preparations {
   readonly #onNotOffered: (error: unknown) => void
   readonly #tasks = new Map<string, Task>()
 
-  /** @param onEnd files are ready, or a problem came or went */
+  /** `onEnd` is called when the files are ready, and when a download problem appears or clears. */
   constructor(sources: ProgramSources, onEnd: () => void, onNotOffered: (error: unknown) => void) {
     this.#sources = sources
     this.#onEnd = onEnd
     this.#onNotOffered = onNotOffered
   }
 
-  /** Cancels all others. */
+  /** Starts or retries the downloads for these settings, cancels all other downloads, and returns the results. */
   want(all: readonly KubernetesSettings[], now: number): PreparedProgram[] {
     const wanted = new Map(all.map((settings) => [keyOf(settings), settings]))
     for (const [key, task] of this.#tasks) {
@@ -56,7 +56,7 @@ export class Preparations {
     return all.map((settings) => this.#tasks.get(keyOf(settings))?.result ?? NOTHING)
   }
 
-  /** An upgrade of the OS may have changed the files. */
+  /** Discards all results, so that the files are checked again, for example after an OS upgrade has replaced them. */
   forget(): void {
     for (const task of this.#tasks.values()) task.abort.abort()
     this.#tasks.clear()
@@ -67,7 +67,7 @@ export class Preparations {
   }
 
   #begin(key: string, settings: KubernetesSettings, before: PreparedProgram): void {
-    // Until this attempt ends, the last result counts.
+    // Keep reporting the previous result until this attempt ends.
     const task: Task = { abort: new AbortController(), endedAt: null, result: before }
     this.#tasks.set(key, task)
     const { signal } = task.abort
@@ -97,7 +97,7 @@ export class Preparations {
         void this.#unpack(result.program, signal)
         await this.#offer(settings, result.program, signal)
       })
-      // Other nodes get the files elsewhere, or report that they cannot.
+      // A failure to share the files is not fatal: other nodes use another source, or report the problem.
       .catch(this.#onNotOffered)
   }
 

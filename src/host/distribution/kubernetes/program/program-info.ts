@@ -1,13 +1,14 @@
+/** Defines the static description of a k3s or k0s binary. */
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { ExitReason } from '../../service/exit-reason.ts'
 import type { KubernetesPaths, NodeRole } from '../paths.ts'
 
 export interface ProgramInfo {
-  /** Also its file name. */
+  /** The distribution's name, which is also the binary's file name. */
   readonly kind: KubernetesKind
   readonly description: string
   readonly documentation: string
-  /** Units, as the official installers name them. */
+  /** The service names for each role, which match those of the official installers. */
   readonly services: Readonly<Record<NodeRole, string>>
   readonly unitType: Readonly<Record<NodeRole, 'notify' | 'exec'>>
   readonly versionArguments: readonly string[]
@@ -15,7 +16,7 @@ export interface ProgramInfo {
   environment(paths: KubernetesPaths): Readonly<Record<string, string>>
   releaseName(architecture: string): string
   exitReason(output: string): ExitReason
-  /** What it logs when it runs on without its etcd; null where it exits then. */
+  /** Matches the log of a process that keeps running after its etcd has stopped. Null if the process exits instead. */
   readonly withoutEtcd: RegExp | null
 }
 

@@ -1,8 +1,6 @@
 /**
- * Finds or downloads k3s or k0s, and checks its checksum, architecture and version.
- *
- * Downloads go into the state directory, because /usr may be read-only. A symbolic link makes one current at
- * its start.
+ * Finds or downloads the k3s or k0s binary, and verifies its checksum, architecture and version. Downloads are stored
+ * in the state directory, because /usr may be read-only. At startup, a symbolic link selects the binary to run.
  */
 import { constants } from 'node:fs'
 import {
@@ -49,7 +47,7 @@ const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local
 export interface InstalledProgram {
   readonly path: string
   readonly version: string
-  /** An OS upgrade may replace the file. */
+  /** The file's device, inode, size and mtime, to detect that an OS upgrade has replaced it. */
   readonly identity: string | null
 }
 
@@ -60,7 +58,7 @@ export interface ProgramSources {
   readonly checksums: ChecksumCache
   readonly path: string
   readonly ask?: AskServers | undefined
-  /** Takes over where the machine's own binary will not do, and the settings name no download. */
+  /** Obtains a binary if the local binary is missing or unsuitable, and the settings specify no download. */
   readonly supply?:
     | ((
         version: string | null,
@@ -99,13 +97,13 @@ export async function findProgram(
   return placeProgram(artefact.sha256, () => sourceOf(artefact, version, sources, fetching), version, sources)
 }
 
-/** The one that a person or the operating system has put on this machine. */
+/** Finds and verifies the binary that the operator or the OS image has installed on this machine. */
 export const ownProgram = async (
   version: string | null,
   sources: ProgramSources,
 ): Promise<InstalledProgram> => verified(await localProgram(sources), version, sources)
 
-/** Copies it beside muster's other downloads, unless it is there. @param fetch returns a file's path */
+/** Copies the file that `fetch` returns into muster's binary directory, unless it is already there, and verifies it. */
 export async function placeProgram(
   sha256: string,
   fetch: () => Promise<string>,
@@ -167,7 +165,7 @@ async function sourceOf(
   if (local !== null) {
     const found = await checksums.sha256(local)
     if (found === sha256) return local
-    // Without a URL, a person brought the file: to another machine, or here by this path.
+    // Without a URL, the operator supplies the file. Report the local mismatch only if no other machine has the file.
     if (found !== null && url === null) other = wrongChecksum(kind, local, found, sha256)
   }
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`
@@ -192,7 +190,7 @@ async function sourceOf(
   )
 }
 
-/** Downloads are named by checksum. muster deletes nothing else in that directory. */
+/** Matches downloaded binaries, which are named by checksum. muster deletes no other files in their directory. */
 const FETCHED = /^k[03]s-[0-9a-f]{16}$/
 const fetchedName = (kind: KubernetesKind, sha256: string): string => `${kind}-${sha256.slice(0, 16)}`
 
@@ -211,7 +209,7 @@ async function localProgram({ local, paths, path }: ProgramSources): Promise<str
   throw noBinary(kind, local === null ? usual : [local])
 }
 
-/** A download of muster's, not a person's own program. */
+/** Whether the path is muster's link to a downloaded binary, as opposed to a binary that the operator installed. */
 const isInstalled = async (path: string, paths: KubernetesPaths): Promise<boolean> =>
   path === paths.binary && FETCHED.test(await readlink(path).catch(() => ''))
 
@@ -251,7 +249,7 @@ export async function fileIdentity(path: string): Promise<string | null> {
   return found === null ? null : [found.dev, found.ino, found.size, found.mtimeNs].join()
 }
 
-/** For a cold start from a slow SD card. */
+/** The timeout for the version command, long enough for a cold start from a slow SD card. */
 const VERSION_MS = 60_000
 
 export async function replaceFile(source: string, path: string, mode: number): Promise<void> {
@@ -268,16 +266,15 @@ export async function replaceFile(source: string, path: string, mode: number): P
 }
 
 /**
- * Links a downloaded program to `bin/k3s` or `bin/k0s`, and removes old downloads. Any other program runs
- * where it is.
- * @returns the path to start
+ * Links `bin/k3s` or `bin/k0s` to a downloaded binary, removes old downloads, and returns the path to execute. A
+ * preinstalled binary runs from its own path.
  */
 export async function install(
   program: InstalledProgram,
   paths: KubernetesPaths,
   keep: ReadonlySet<string>,
 ): Promise<string> {
-  // It only frees space, so a failure does not matter.
+  // Removing old extracted versions only frees disk space, so errors are ignored.
   if (paths.program.kind === 'k3s') await removeOldVersions(paths.data).catch(() => undefined)
   const directory = dirname(paths.binary)
   const target = basename(program.path)

@@ -1,6 +1,6 @@
 /**
- * Downloads releases of k3s in the background, for as long as somebody keeps asking for them. Meanwhile the
- * asker can look for other sources, such as a binary that a person has just put on a server.
+ * Downloads k3s releases in the background, for as long as a caller keeps requesting them. Meanwhile the caller can
+ * check other sources, such as a binary that an operator has just copied to a server.
  */
 import { pinnedChecksum, type ReleaseSource } from '../../../../core/kubernetes/k3s-release.ts'
 import { type ContentError, diskError } from '../../../downloads/errors.ts'
@@ -9,17 +9,17 @@ import type { OriginOptions } from '../../../downloads/origin.ts'
 import { ownArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
-/** Askers come back every few seconds, but may wait for silent servers in between. */
+/** A download is cancelled after this long without a request. Callers poll often, but may block on dead servers. */
 const LEASE_MS = 60_000
-/** After a list of checksums could not be read. The content store has its own back-off for binaries. */
+/** The retry delay after failing to fetch a release's checksum file. Binaries use the content store's backoff. */
 const RETRY_MS = 30_000
 
 export interface ReleaseDownload {
   sha256: string | null
-  /** In the content store, once the file is whole and has its checksum. */
+  /** The binary's path in the content store, once the download is complete and verified. */
   path: string | null
   fault: ContentError | null
-  /** Never rejects. */
+  /** Resolves when the download has succeeded or failed. It never rejects. */
   ended: Promise<void>
 }
 
@@ -27,7 +27,7 @@ interface Task {
   readonly download: ReleaseDownload
   readonly abort: AbortController
   readonly lease: NodeJS.Timeout
-  /** Monotonic milliseconds; null unless it has given up. */
+  /** When the download failed, in monotonic milliseconds, or null if it has not failed. */
   failedAt: number | null
 }
 
@@ -43,7 +43,7 @@ export class ReleaseDownloads {
     this.#store = store
   }
 
-  /** @param told the checksum by a server or a bundle, for machines that cannot read the release's list */
+  /** Starts or continues a download. `knownSha256` comes from a server or a bundle, for machines without internet. */
   want(file: ReleaseFile, told: string | null): Readonly<ReleaseDownload> {
     const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? told
     const task = this.#tasks.get(keyOf(file))
@@ -56,7 +56,7 @@ export class ReleaseDownloads {
     return download
   }
 
-  /** Begins nothing, and keeps nothing alive. */
+  /** Returns a download's state without starting it or extending its lease. */
   peek(file: ReleaseFile): Readonly<ReleaseDownload> | null {
     return this.#tasks.get(keyOf(file))?.download ?? null
   }
@@ -101,7 +101,7 @@ export class ReleaseDownloads {
       signal,
       progress: ({ problem }) => {
         download.fault = problem
-        // The store runs two downloads at a time. One for another architecture must not block a place.
+        // The store runs only two downloads at once, so a failing download for another architecture gives up its slot.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })

@@ -1,4 +1,4 @@
-/** Files that this node keeps in the content store, and offers to others. */
+/** Tracks the files that this node keeps in the content store and shares with other nodes. */
 import type { ArtefactStore } from './fetch.ts'
 
 export class SharedFiles {
@@ -12,16 +12,16 @@ export class SharedFiles {
     this.#count = count
   }
 
-  /** Deletes all others. */
+  /** Keeps the files with these checksums in the content store, and deletes all other files. */
   keep(sha256s: readonly string[]): void {
     if (this.#store === null || sha256s.join() === this.#keptLast) return
     this.#keptLast = sha256s.join()
-    // Deleted files must be offered again once they are wanted.
+    // Forget deleted files, so that they are shared again if they are needed later.
     for (const sha256 of this.#offered) if (!sha256s.includes(sha256)) this.#offered.delete(sha256)
     void this.#store.keep(sha256s).catch(() => this.#count('content.not-cleared'))
   }
 
-  /** For files that only servers have at first. */
+  /** Shares local files that initially exist only on servers, such as k0s' CA certificate. */
   async offer(files: readonly { readonly sha256: string; readonly path: string }[]): Promise<void> {
     if (this.#store === null) return
     for (const { sha256, path } of files) {

@@ -1,6 +1,6 @@
 /**
- * k3s unpacks itself into `data/<hash>`, up to 300 MB for each version, and never deletes an old one:
- * containers may still run its programs. It syncs nothing there, and later only asks whether `bin/k3s` exists.
+ * Verifies and prunes the `data/<hash>` directories into which k3s extracts itself (up to 300 MB each). k3s never
+ * deletes them, as containers may use their binaries. It does not fsync them, and checks only that `bin/k3s` exists.
  */
 import { existsSync } from 'node:fs'
 import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
@@ -15,16 +15,16 @@ const UNPACKED = /^[0-9a-f]{64}$/
 const LINKS = ['current', 'previous']
 
 /**
- * Unpacks k3s while this machine waits to join. Only where k3s never ran: elsewhere the links would change
- * under the running version. k3s locks the directory, and a start repeats what fails here.
+ * Extracts k3s in advance while this machine waits to join. This is skipped if k3s has run before, because it would
+ * change the running version's links. k3s locks the directory, and repeats a failed extraction at startup.
  */
 export async function unpackAhead(program: string, data: string, signal: AbortSignal): Promise<void> {
   if (existsSync(join(data, 'data'))) return
-  // k3s unpacks, then its ctr refuses the argument. Old releases know no variable for the directory.
+  // k3s extracts itself first, and then `ctr` rejects the flag. The flag is needed as old releases lack K3S_DATA_DIR.
   await execa(program, ['ctr', '--data-dir', data], { reject: false, stdio: 'ignore', cancelSignal: signal })
 }
 
-/** Except for the last two, and those in use. */
+/** Deletes extracted k3s versions, except for the last two and any that a running process uses. */
 export async function removeOldVersions(data: string): Promise<void> {
   const directory = join(data, 'data')
   const names = await versionsIn(directory)
@@ -38,10 +38,10 @@ export async function removeOldVersions(data: string): Promise<void> {
   }
 }
 
-/** In a version that muster has checked and synced, so that it reads each only once. */
+/** A flag file in each extracted k3s version that muster has verified and flushed, so that it is verified only once. */
 const CHECKED = '.muster-checked'
 
-/** k3s unpacks them again when it needs them. It must not be running. @returns their paths */
+/** Deletes corrupt extracted versions, which k3s extracts again, and returns their paths. k3s must be stopped. */
 export async function removeTornVersions(data: string): Promise<string[]> {
   const directory = join(data, 'data')
   const current = join(directory, 'current')
@@ -56,7 +56,7 @@ export async function removeTornVersions(data: string): Promise<string[]> {
       await writeDurably(join(path, CHECKED), '')
       continue
     }
-    // Otherwise k3s would make this link `previous`, and forget the version before.
+    // Remove the `current` link, or k3s would rename it to `previous` and lose track of the real previous version.
     if (isCurrent) await rm(current)
     await removeVersion(directory, name)
     torn.push(path)
@@ -64,7 +64,7 @@ export async function removeTornVersions(data: string): Promise<string[]> {
   return torn
 }
 
-/** By k3s' own lists. A list of checksums that was cut short lacks files that are there. */
+/** Verifies the files against k3s' checksum and link lists. The lists may be truncated, so blank files also fail. */
 async function isWhole(bin: string): Promise<boolean> {
   const sums = new Map((await pairsIn(bin, '.sha256sums')).map(([sum, name]) => [join(bin, name), sum]))
   const files = (await filesIn(bin, { recursive: true })).filter((path) => !basename(path).startsWith('.'))
@@ -75,7 +75,7 @@ async function isWhole(bin: string): Promise<boolean> {
   return sums.size > 0
 }
 
-/** k3s links its CNI plugins into `cni` last, when the version already counts as unpacked. Old releases do not. */
+/** Whether the links in `cni` are complete. k3s creates them after finishing the extraction; old releases have none. */
 async function hasCniLinks(bin: string, cni: string): Promise<boolean> {
   if (!existsSync(cni)) return true
   const plugins = (await pairsIn(bin, '.links')).filter(([, target]) => target === 'cni')
@@ -90,7 +90,7 @@ async function pairsIn(bin: string, list: string): Promise<(readonly [string, st
 const versionsIn = async (directory: string): Promise<string[]> =>
   (await readdir(directory).catch(() => [])).filter((name) => UNPACKED.test(name))
 
-/** Renames it first, because k3s would run a half-deleted one. */
+/** Deletes an extracted version. The directory is renamed first, because k3s would run a partially deleted version. */
 async function removeVersion(directory: string, name: string): Promise<void> {
   const removed = join(directory, 'removed')
   await rm(removed, { recursive: true, force: true })

@@ -1,5 +1,5 @@
 /**
- * Runs people's commands, once before the first start in a role, and once when the node is first ready
+ * Runs the user's hook commands: once before the first start in a role, and once when the node first becomes ready
  * (Kairos: bootstrap.before and .after).
  */
 import { readFileSync } from 'node:fs'
@@ -14,7 +14,7 @@ import { HOOK_MS } from '../../timing.ts'
 import { hookFailed } from '../problems/kubernetes-problems.ts'
 
 export interface Hooks {
-  /** Run by /bin/sh, in order. */
+  /** Commands that /bin/sh runs in order before the first start. */
   readonly before: readonly string[]
   readonly after: readonly string[]
 }
@@ -25,7 +25,7 @@ const LAST_WORDS = 4 * 1024
 
 const ranSchema = z.strictObject({ version: z.literal(1), ran: z.array(z.string().max(256)) })
 
-/** The next call retries a command that failed. */
+/** Runs the hook commands that have not succeeded yet. A failed command throws, and the next call retries it. */
 export async function runHooks(
   when: When,
   hooks: Hooks,

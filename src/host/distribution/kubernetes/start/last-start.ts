@@ -1,7 +1,4 @@
-/**
- * Notes what the program was last started with, to tell whether it needs a restart: k3s hides its command
- * line.
- */
+/** Records the settings of the last start, to decide whether a restart is needed, since k3s hides its command line. */
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
@@ -13,16 +10,16 @@ import { syncFiles, writeDurably } from '../../../base/files/durable-file.ts'
 const startedSchema = z.object({
   version: z.literal(1),
   role: z.enum(['server', 'agent']),
-  /** Null in notes of older releases. */
+  /** The node name. It is null in files written by older muster releases. */
   name: z.string().max(63).nullable().default(null),
   revision: z.number().int().min(0),
-  /** Of the restart fingerprint. */
+  /** The SHA-256 of the restart fingerprint, which covers all settings whose change requires a restart. */
   digest: z.string().regex(/^[0-9a-f]{64}$/),
-  /** As the program reported it; of k0s, too. */
+  /** The version that the binary reported. Despite its name, this field is also used for k0s. */
   k3s: z.string().max(128),
-  /** The server that it joined or ran through. */
+  /** The address of the server that the node joined or connected through. */
   target: z.string().max(64).nullable(),
-  /** SHA-256 of the files that the settings name. `before`: of the last start that had others. */
+  /** The checksums of the binaries and images of this start. `before` holds the previous set, for rollbacks. */
   artefacts: z.array(z.string()).default([]),
   before: z.array(z.string()).default([]),
 })
@@ -42,7 +39,7 @@ export const writeStarted = (state: string, started: LastStart): Promise<void> =
 
 const authoritySchema = z.strictObject({ version: z.literal(1), clusterId: z.string().max(64).nullable() })
 
-/** The CA that an agent was last given. */
+/** Returns the hash of the cluster CA with which this agent was last started. */
 function readAuthority(state: string): string | null {
   try {
     return authoritySchema.parse(JSON.parse(readFileSync(join(state, 'authority.json'), 'utf8'))).clusterId
@@ -72,7 +69,7 @@ const pathIn = (state: string): string => join(state, 'started.json')
 
 const snapshotSchema = z.strictObject({ version: z.literal(1), name: z.string(), file: z.string() })
 
-/** The last ordered snapshot, if its file still exists. */
+/** Returns the name of the last snapshot that the plan requested, if its file still exists. */
 export function readSnapshot(state: string): string | null {
   try {
     const { name, file } = snapshotSchema.parse(
@@ -90,15 +87,12 @@ export async function writeSnapshot(state: string, name: string, file: string): 
   await dropOldSnapshots(dirname(file))
 }
 
-/** For each kind of rollout. */
+/** How many snapshots are kept for each kind of rollout. */
 const SNAPSHOTS_KEPT = 2
-/** Before rollouts of images and of settings. k3s appends to these names. */
+/** The name prefixes of the snapshots taken before OS rollouts and before settings rollouts. */
 const OF_ROLLOUTS = [/^muster-os-\d+-[0-9a-f]{8}-/, /^muster-\d+-[0-9a-f]{8}-/] as const
 
-/**
- * k3s applies its retention only to snapshots of one name, but each rollout has its own. Other files are
- * people's.
- */
+/** Prunes muster's rollout snapshots. k3s' own retention works per name, and every rollout uses a new name. */
 async function dropOldSnapshots(directory: string): Promise<void> {
   const names = await readdir(directory)
   for (const pattern of OF_ROLLOUTS) {

@@ -1,3 +1,4 @@
+/** Decides whether a running k3s or k0s must be restarted, and returns the reason. */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { OWN_FAILOVER_MS } from '../../timing.ts'
 import type { StartContext } from '../distro.ts'
@@ -6,7 +7,7 @@ import type { LastStart } from './last-start.ts'
 
 export interface DesiredStart extends StartContext {
   readonly started: Omit<LastStart, 'k3s' | 'artefacts' | 'before'>
-  /** Digests that count as the same: naming the version that runs already changes nothing. */
+  /** Equivalent settings digests: pinning or unpinning the version that is already running needs no restart. */
   readonly alike: readonly string[]
 }
 
@@ -14,7 +15,7 @@ interface Found {
   readonly started: LastStart | null
   readonly authority: string | null
   readonly hasLog: boolean
-  /** Infinity if it has not been ready since its start. */
+  /** The time since the node was last ready, or Infinity if it has not been ready since it started. */
   readonly sinceReadyMs: number
   readonly isCutOff: boolean
   answers(address: string): boolean
@@ -29,7 +30,7 @@ export function restartReason(
   if (started !== null && started.role !== order.role) return 'its role has changed'
   if (order.role === 'agent' && started?.name != null && started.name !== order.self.name)
     return 'its name has changed'
-  // The datastore was restored from another cluster's backup. An agent reads its CA only at a start.
+  // The CA changes when another cluster's backup is restored, and an agent reads its CA only at startup.
   if (
     order.role === 'agent' &&
     authority !== null &&

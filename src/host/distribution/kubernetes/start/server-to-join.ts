@@ -1,10 +1,10 @@
-/** Chooses another server to join or run through, until that one leaves the plan or stops answering. */
+/** Chooses the server that this node joins or connects through, and switches if it is removed or stops responding. */
 
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { TARGET_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
-/** Between probes while some server is silent. */
+/** The probe interval while this node is not ready and at least one server is unreachable. */
 const SILENT_MS = 5_000
 
 export type ServerProbe = (address: string, role: KubernetesOrder['role']) => Promise<boolean>
@@ -20,7 +20,7 @@ export class ServerToJoin {
     this.#ask = ask
   }
 
-  /** Names, as of the last probe. */
+  /** The names of the servers that did not respond to the last probe. */
   get silent(): readonly string[] {
     return this.#silent
   }
@@ -35,16 +35,16 @@ export class ServerToJoin {
       if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
       return
     }
-    // Without data it would crash, and lengthen its back-off.
+    // Wait for the server to respond: a joining node without data would crash, and increase its restart backoff.
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
-  /** The program exited, perhaps because a server is gone. */
+  /** Forces a new probe after k3s or k0s has exited, because a failed server may be the cause. */
   askAgain(): void {
     this.#asked = null
   }
 
-  /** @param last of the last start @param isWell probe less often */
+  /** Returns a server's address, preferring the one from the `last` start. A ready node probes less often. */
   async choose(
     order: KubernetesOrder,
     last: string | null,

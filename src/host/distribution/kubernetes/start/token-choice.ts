@@ -1,4 +1,4 @@
-/** Tries the other token when one is refused: in a rotation, nodes change one by one. */
+/** Switches between the old and the new token after a rejection, because servers change one by one in a rotation. */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 
 export class TokenChoice {
