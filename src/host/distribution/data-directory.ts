@@ -44,7 +44,7 @@ export async function copyAside(directory: string, name: string): Promise<string
   if (existsSync(aside)) return null
   const part = `${directory}.part`
   await rm(part, { recursive: true, force: true })
-  await checkRoom(directory)
+  await checkFreeSpace(directory)
   try {
     await cp(directory, part, { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE })
     await syncTree(part)
@@ -58,7 +58,7 @@ export async function copyAside(directory: string, name: string): Promise<string
   return aside
 }
 
-async function checkRoom(directory: string): Promise<void> {
+async function checkFreeSpace(directory: string): Promise<void> {
   const free = await freeBytes(directory)
   const needed = (await bytesIn(directory)) + SPARE_BYTES
   if (free >= needed) return

@@ -276,10 +276,10 @@ export const notAnswering = (): HostProblem => ({
   hint: 'the reason may be a slow disk or a large log; `muster logs --k3s` shows its full output',
 })
 
-export const noQuorum = (silent: readonly string[]): HostProblem => ({
+export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
   severity: 'error',
-  message: `the datastore has no leader${silent.length > 0 ? `; not healthy: ${silent.join(', ')}` : ''}`,
+  message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
   hint: 'power on or reconnect the missing servers, and it recovers by itself; if most of them are lost for good: `muster recover`',
 })
 

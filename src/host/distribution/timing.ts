@@ -23,7 +23,7 @@ export const STABLE_MS = 60_000
  * The backoff between bootstrap attempts. Each attempt leaves up to 128 MiB of etcd logs, which muster never deletes. A
  * bootstrap that always fails makes eight attempts on the first day, and ten in a month.
  */
-export const anewAfterMs = (times: number): number => 10_000 * 4 ** times
+export const bootstrapBackoffMs = (times: number): number => 10_000 * 4 ** times
 /** How many consecutive exits are reported as a problem. One is normal: a join may race with a membership change. */
 export const FAILURES_SHOWN = 2
 
@@ -43,9 +43,9 @@ export const END_GRACE_MS = 5_000
 /** How long a usually transient problem must persist before the status shows it. */
 export const PATIENCE_MS = 5_000
 /** How long etcd may lack a leader before that is reported. With a quorum, an election takes at most two timeouts. */
-export const LEADER_PATIENCE_MS = 10_000
+export const NO_LEADER_GRACE_MS = 10_000
 /** How long etcd may be unresponsive before that is reported. Replaying a large log from a slow disk blocks it. */
-export const ANSWER_PATIENCE_MS = 30_000
+export const NO_RESPONSE_GRACE_MS = 30_000
 
 /** The delay before an abandoned etcd learner is removed. A healthy joining server is a learner for only seconds. */
 export const EVICT_AFTER_MS = 10_000
@@ -55,9 +55,9 @@ export const POLL_EVICT_MS = 1_000
 /** The poll interval just after a start of k3s or k0s. It is slower than etcd's, because k3s takes 30 s to start. */
 export const KUBERNETES_POLL_FAST_MS = 500
 /** How long k3s or k0s may be unready before its log is scanned. A healthy start has stopped logging errors by then. */
-export const COMPLAINT_PATIENCE_MS = 15_000
+export const LOG_SCAN_DELAY_MS = 15_000
 /** The minimum interval between log scans, each of which runs journalctl. */
-export const COMPLAINT_MS = 5_000
+export const LOG_SCAN_INTERVAL_MS = 5_000
 /** The SIGTERM grace period for k3s to transfer leadership and stop its kubelet. Containers keep running. */
 export const KUBERNETES_END_GRACE_MS = 30_000
 /** How long a node keeps its chosen server before it probes the servers again. */

@@ -7,7 +7,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { readLonghornVolumes } from '../../../src/features/longhorn/longhorn-volumes.ts'
 import { syncLonghornReplicas } from '../../../src/features/longhorn/synchronous-replicas.ts'
 import { volumesToDetach } from '../../../src/features/shutdown/attachments.ts'
-import { giveUp } from '../../../src/host/distribution/failover/mark-failed.ts'
+import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { lackingIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
@@ -77,7 +77,12 @@ it.each([
     'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
     pods: [podWith(kind, claims)],
   })
-  await giveUp(api, { name: 'rack-1', address: '10.86.0.1', hostName: null }, false, readLonghornVolumes)
+  await markAsFailed(
+    api,
+    { name: 'rack-1', address: '10.86.0.1', hostName: null },
+    false,
+    readLonghornVolumes,
+  )
   expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
 })
 

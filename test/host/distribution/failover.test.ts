@@ -9,13 +9,13 @@ import { freePort } from '../../../lab/machines/free-port.ts'
 import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
 import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
-import { giveUp } from '../../../src/host/distribution/failover/mark-failed.ts'
+import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { mayMove, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
-import { settleReleased } from '../../../src/host/distribution/failover/released-pods.ts'
+import { resolveReleasedPods } from '../../../src/host/distribution/failover/released-pods.ts'
 import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
-import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
 
@@ -89,7 +89,7 @@ describe('giving a machine up', () => {
     ['rack-1_5c2f', null, false],
   ])('frees a lease of %s for the host name %s: %s', async (holder, hostName, isFreed) => {
     const api = kubernetes(heldBy(holder))
-    await giveUp(api, { ...machine, hostName }, false)
+    await markAsFailed(api, { ...machine, hostName }, false)
     expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
   })
 
@@ -103,7 +103,7 @@ describe('giving a machine up', () => {
 
   it('is not repeated against a kubelet that has reported since', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
-    await giveUp(api, machine, true)
+    await markAsFailed(api, machine, true)
     expect(api.changes).toEqual([])
   })
 
@@ -145,7 +145,7 @@ describe('giving a machine up', () => {
       [ALONE, []],
     ] as const) {
       const api = kubernetes({ ...serving(pod, { r }), pod })
-      await giveUp(api, machine, false)
+      await markAsFailed(api, machine, false)
       expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
     }
   })
@@ -162,7 +162,7 @@ describe('giving a machine up', () => {
     ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
   ])('%s', async (_, kind, services, changes) => {
     const api = kubernetes(serving(podOf(kind), services))
-    await giveUp(api, machine, false)
+    await markAsFailed(api, machine, false)
     expect(api.changes.toSorted()).toEqual(['PATCH rack-1', ...changes].sort())
   })
 
@@ -171,7 +171,7 @@ describe('giving a machine up', () => {
     ['anew, although it has the taint of an earlier loss', '8', false],
   ])('is done %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
-    await giveUp(api, machine, isAgain)
+    await markAsFailed(api, machine, isAgain)
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
@@ -186,7 +186,7 @@ describe('giving a machine up', () => {
     })
     const patchOf = async (status: string): Promise<unknown> => {
       const api = kubernetes(serving({ ...podOf('Job'), ...ready(status) }, {}))
-      await giveUp(api, machine, false)
+      await markAsFailed(api, machine, false)
       return api.bodies['pod/status']
     }
     expect(await patchOf('True')).toMatchObject(ready('False'))
@@ -198,7 +198,7 @@ describe('giving a machine up', () => {
     'takes all other steps if %s is refused, and fails so that it is tried again',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
-      await expect(giveUp(api, machine, false)).rejects.toThrow('webhook')
+      await expect(markAsFailed(api, machine, false)).rejects.toThrow('webhook')
       expect(api.changes.toSorted()).toEqual(STEPS.filter((step) => step !== refused))
     },
   )
@@ -214,7 +214,7 @@ describe('giving a machine up', () => {
       annotations: { 'muster.dev/released': 'web-c84' },
     }
     const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
-    expect([await settleReleased(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
+    expect([await resolveReleasedPods(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
   })
 })
 
@@ -267,7 +267,7 @@ it('a rollout waits for the workloads that lack ready replicas', async () => {
       ],
     },
   })
-  expect(await shortAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
+  expect(await degradedAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
 })
 
 it('a rollout waits for the pods of an operator, by their disruption budgets', async () => {
@@ -281,7 +281,7 @@ it('a rollout waits for the pods of an operator, by their disruption budgets', a
     budget('catching-up', 1, 2),
     budget('evicted', 0, 0),
   ]
-  expect(await shortAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual([
+  expect(await degradedAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual([
     'default/catching-up',
     'default/evicted',
   ])

@@ -27,15 +27,15 @@ export interface EtcdBootstrap {
 export const urlOf = (address: string, port: number): string =>
   `https://${isIPv6(address) ? `[${address}]` : address}:${port}`
 
-export function etcdArguments(place: EtcdMemberConfig, bootstrap: EtcdBootstrap): string[] {
-  const { name, address, clientPort, peerPort, credentials, heartbeatMs = ETCD_HEARTBEAT_MS } = place
+export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap): string[] {
+  const { name, address, clientPort, peerPort, credentials, heartbeatMs = ETCD_HEARTBEAT_MS } = member
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
   // The other members get placeholder names, because etcd matches them by peer URL.
   const cluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
   return [
     `--name=${name}`,
-    `--data-dir=${place.dataDirectory}`,
+    `--data-dir=${member.dataDirectory}`,
     `--listen-peer-urls=${peerUrl}`,
     // Do not listen on 127.0.0.1, where the etcd service of Debian's package may already listen.
     `--listen-client-urls=${clientUrl}`,

@@ -9,7 +9,7 @@ import { HARD_STATE, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
 /** A new cluster's first commit is within the first few hundred bytes of the log. The rest of the segment is zeros. */
-const LOOKED_AT_BYTES = 16_384
+const INSPECTED_BYTES = 16_384
 
 /** Whether etcd has created its write-ahead log but committed nothing. Returns false if the log is unreadable. */
 export function isLogBlank(etcdDirectory: string): boolean {
@@ -17,7 +17,7 @@ export function isLogBlank(etcdDirectory: string): boolean {
   const segments = namesIn(wal).filter((name) => name.endsWith('.wal'))
   if (segments.join() !== FIRST_SEGMENT) return false
   try {
-    const { records, rest } = parseSegment(readPart(join(wal, FIRST_SEGMENT), 0, LOOKED_AT_BYTES))
+    const { records, rest } = parseSegment(readPart(join(wal, FIRST_SEGMENT), 0, INSPECTED_BYTES))
     const isEnd = rest.length > 0 && rest.every((byte) => byte === 0)
     return isEnd && !records.some(({ type }) => type === HARD_STATE)
   } catch {

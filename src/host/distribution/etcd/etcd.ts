@@ -61,7 +61,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   readonly data: DatastoreBackend<EtcdOrder, EtcdMemberConfig>['data']
   readonly #options: EtcdOptions
   readonly #reconciler: ReconcilerHandle
-  readonly #surplus = new OrphanedMembers()
+  readonly #orphans = new OrphanedMembers()
   #opened: {
     readonly etcd: EtcdClient
     readonly self: EtcdOrder['self']
@@ -123,7 +123,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
       data: { ...this.data, changed: this.data.path },
       dataDirectory: etcdDirectory(directory),
       binary: etcdBinary,
-      args: etcdArguments(this.#place(order), this.#bootstrap(order)),
+      args: etcdArguments(this.#config(order), this.#bootstrap(order)),
       environment: ETCD_ENVIRONMENT,
       log: this.#log,
       isAlone: async () => {
@@ -176,29 +176,29 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   async desired(order: EtcdOrder): Promise<EtcdMemberConfig> {
-    return this.#place(order)
+    return this.#config(order)
   }
 
-  async whyRestart(order: EtcdOrder, place: EtcdMemberConfig): Promise<string | null> {
+  async whyRestart(order: EtcdOrder, config: EtcdMemberConfig): Promise<string | null> {
     const { args } = this.service
-    const isSame = isSameMember(args, etcdArguments(place, this.#bootstrap(order)))
+    const isSame = isSameMember(args, etcdArguments(config, this.#bootstrap(order)))
     if (!isSame || args.includes(FORCE_NEW_CLUSTER)) return 'it runs with another name, address or port'
     // etcd reads its CA only when it starts.
     const hasSecret = this.#opened === null || isDeepStrictEqual(this.#opened.secret, order.secret)
     return hasSecret ? null : 'the secret has changed'
   }
 
-  async start(order: EtcdOrder, place: EtcdMemberConfig): Promise<Launch> {
+  async start(order: EtcdOrder, config: EtcdMemberConfig): Promise<Launch> {
     const { etcdBinary, clientPort, peerPort } = this.#options
     this.#version = await etcdVersion(etcdBinary)
-    await checkPortFree(place.address, peerPort)
-    await checkPortFree(place.address, clientPort)
+    await checkPortFree(config.address, peerPort)
+    await checkPortFree(config.address, clientPort)
     const etcd = await this.#connect(order)
     const { hasLog } = this.readData()
     const others = order.action === 'join' && !hasLog ? await addAsLearner(etcd, this.#joining(order)) : []
     this.#reconciler.loop.throwIfSuperseded(order)
     const state = order.action === 'initialise' && !hasLog ? 'new' : 'existing'
-    const args = etcdArguments(place, { ...this.#bootstrap(order), state, others })
+    const args = etcdArguments(config, { ...this.#bootstrap(order), state, others })
     return { role: 'server', binary: etcdBinary, args, extra: [], environment: ETCD_ENVIRONMENT }
   }
 
@@ -225,16 +225,16 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return wrongCluster(found, recorded, order)
   }
 
-  async promote(order: EtcdOrder, _place: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
+  async promote(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
     const etcd = await this.#connect(order)
     const { url } = await healthyMember(etcd, this.#joining(order))
     return promote(etcd, url, observed)
   }
 
-  async whyEnd(order: EtcdOrder, _place: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
+  async whyEnd(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
     // Once a joining member responds, the failure of its previous start is no longer reported.
-    const isEntering = order.action === 'join' && observed.memberState !== 'unknown'
-    if (!isEntering && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
+    const isJoining = order.action === 'join' && observed.memberState !== 'unknown'
+    if (!isJoining && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
     return null
   }
 
@@ -242,16 +242,20 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return memberState === 'voter' && hasQuorum
   }
 
-  async maintain(order: EtcdOrder, _place: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
+  async maintain(
+    order: EtcdOrder,
+    _config: EtcdMemberConfig,
+    observed: ClusterObservation,
+  ): Promise<boolean> {
     const { self, members, gone, evict } = order
     const client = await this.#connect(order)
     const url = urlOf(self.address, this.#options.clientPort)
     // A learner that never started has no name, so the plan's `evict` list cannot identify it.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
-    const patience = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
+    const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }
     const now = performance.now()
-    const removed = await this.#surplus.remove(observed, plan, patience, { client, url }, now)
+    const removed = await this.#orphans.remove(observed, plan, delays, { client, url }, now)
     for (const { event, name } of removed) this.#reconciler.note(event, { member: name })
     return evict.length > 0 && observed.members.some(({ isLearner }) => isLearner)
   }
@@ -345,7 +349,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return join(this.#options.directory, 'etcd.log')
   }
 
-  #place({ self: { name, address }, heartbeatMs }: EtcdOrder): EtcdMemberConfig {
+  #config({ self: { name, address }, heartbeatMs }: EtcdOrder): EtcdMemberConfig {
     const { clientPort, peerPort, directory } = this.#options
     const keys = credentialPaths(this.#keyDirectory)
     return {

@@ -44,15 +44,15 @@ export async function forceNewCluster(
   if (copy !== null) note('datastore.kept', { path: copy })
   loop.throwIfSuperseded(order)
   const etcd = await startDetached(binary, [...args, FORCE_NEW_CLUSTER], environment, log, ignored)
-  const patience = AbortSignal.any([loop.stopped, AbortSignal.timeout(RESET_MS)])
-  let hasForgotten = false
-  while (!hasForgotten && etcd.isRunning() && !patience.aborted && loop.order === order) {
+  const deadline = AbortSignal.any([loop.stopped, AbortSignal.timeout(RESET_MS)])
+  let isSingleMember = false
+  while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.order === order) {
     await sleep(POLL_FAST_MS)
-    hasForgotten = await isAlone()
+    isSingleMember = await isAlone()
   }
   await etcd.end(END_GRACE_MS)
   loop.throwIfSuperseded(order)
-  if (!hasForgotten) throw failed(exitReason(log.tail(etcd.logOffset)))
+  if (!isSingleMember) throw failed(exitReason(log.tail(etcd.logOffset)))
   await writeMarker(data.markerPath, { genesis: order.genesis, epoch: order.epoch })
   note('datastore.reset', { epoch: order.epoch })
 }

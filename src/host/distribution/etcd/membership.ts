@@ -20,7 +20,7 @@ export interface JoiningMember {
   readonly members: readonly { readonly name: string; readonly clientUrl: string }[]
 }
 
-const companyOf = ({ name, members }: JoiningMember): ServerAndPeers => ({ self: { name }, members })
+const serverAndPeersOf = ({ name, members }: JoiningMember): ServerAndPeers => ({ self: { name }, members })
 
 /** Adds this machine, which has no etcd data, as a learner. Returns the other members' peer URLs. */
 export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Promise<string[]> {
@@ -32,7 +32,7 @@ export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Pr
   // An unnamed member has never started: a previous attempt added it, and this attempt can reuse it.
   if (own.name === '') return othersOf(list, joining)
   // This voter lost its data. etcd must never start empty under an ID that has acknowledged entries.
-  if (!own.isLearner) throw staleMember(companyOf(joining))
+  if (!own.isLearner) throw staleMember(serverAndPeersOf(joining))
   await changed('remove the learner that lost its data', () => etcd.remove(url, own.id))
   return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
 }
@@ -70,18 +70,18 @@ export class OrphanedMembers {
   async remove(
     { members }: Pick<EtcdObservation, 'members'>,
     plan: Plan,
-    patience: RemovalDelays,
+    delays: RemovalDelays,
     etcd: { readonly client: Pick<EtcdClient, 'remove'>; readonly url: string },
     now: number,
   ): Promise<RemovedMember[]> {
     const due = members.flatMap((member) => {
-      const reason = reasonFor(member, plan, patience)
+      const reason = reasonFor(member, plan, delays)
       return reason === null ? [] : [{ member, ...reason }]
     })
     this.#seen = new Map(due.map(({ member: { id } }) => [id, this.#seen.get(id) ?? now]))
     const removed: RemovedMember[] = []
-    for (const { member, event, patienceMs } of due) {
-      if (now - (this.#seen.get(member.id) ?? now) < patienceMs) continue
+    for (const { member, event, delayMs } of due) {
+      if (now - (this.#seen.get(member.id) ?? now) < delayMs) continue
       await changed(`remove ${member.node}`, () => etcd.client.remove(etcd.url, member.id))
       removed.push({ event, name: member.node })
     }
@@ -93,18 +93,18 @@ function reasonFor(
   member: ObservedMember,
   { known, gone, evict }: Plan,
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
-): { event: RemovedMember['event']; patienceMs: number } | null {
+): { event: RemovedMember['event']; delayMs: number } | null {
   const hosts = member.peerUrls.map(hostOf)
   // Match by address before name, because the name may now belong to another machine.
   if (member.isOwn || known.some(({ address }) => hosts.includes(address))) return null
-  if (gone.includes(member.node)) return { event: 'datastore.removed', patienceMs: removalMs }
+  if (gone.includes(member.node)) return { event: 'datastore.removed', delayMs: removalMs }
   if (known.some(({ name }) => name === member.node)) return null
   // Keep voters, and keep learners that respond, because they are still joining.
   if (!member.isLearner || member.isHealthy) return null
-  if (evict.includes(member.node)) return { event: 'datastore.evicted', patienceMs: evictMs }
+  if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
   if (unstartedMs === null) return null
   // A named learner has started, but does not respond until it has the snapshot, which takes minutes on a slow link.
-  return { event: 'datastore.evicted', patienceMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
+  return { event: 'datastore.evicted', delayMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
 }
 
 /** Returns the first member that completes a linearizable read, which shows that its member list is current. */
@@ -125,7 +125,7 @@ export async function healthyMember(
   })
   const { clusterId } = found.list
   if (joining.clusterId !== null && clusterId !== joining.clusterId) {
-    throw wrongCluster(clusterId, joining.clusterId, companyOf(joining))
+    throw wrongCluster(clusterId, joining.clusterId, serverAndPeersOf(joining))
   }
   return found
 }

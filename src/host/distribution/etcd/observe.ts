@@ -73,7 +73,7 @@ export async function observeMembers(
     (status === null || (status.hasLeader && (await works(etcd.linearizableRead(own)))))
   const isOwn = ({ id, peerUrls }: EtcdMember): boolean =>
     status === null ? peerUrls.some((url) => hostOf(url) === address) : id === status.memberId
-  const isWell = async ({ name, peerUrls: [url] }: EtcdMember): Promise<boolean> => {
+  const isPeerHealthy = async ({ name, peerUrls: [url] }: EtcdMember): Promise<boolean> => {
     if (url === undefined || name === '') return false
     const answer = orNull(etcd.status(urlOf(hostOf(url), clientPort)))
     // During startup, use a short timeout: another member that has just joined may not serve clients yet either.
@@ -93,7 +93,7 @@ export async function observeMembers(
         ...member,
         isOwn: isOwn(member),
         node: nodeOf(member),
-        isHealthy: isOwn(member) ? hasQuorum : await isWell(member),
+        isHealthy: isOwn(member) ? hasQuorum : await isPeerHealthy(member),
       })),
     ),
   }

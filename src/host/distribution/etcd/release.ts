@@ -56,7 +56,7 @@ export class EtcdRelease {
   async #get(onChange: () => void): Promise<void> {
     this.#isGetting = true
     const { sha256, url } = this.#release
-    const tell = (problem: HostProblem | null): void => {
+    const reportProblem = (problem: HostProblem | null): void => {
       if (this.#stopping.signal.aborted || problem?.message === this.#problem?.message) return
       this.#problem = problem
       onChange()
@@ -64,14 +64,17 @@ export class EtcdRelease {
     try {
       const archive = await this.#library.ensure(
         { sha256, size: null, url, name: 'etcd' },
-        { signal: this.#stopping.signal, progress: ({ problem }) => tell(problem && problemOf(problem)) },
+        {
+          signal: this.#stopping.signal,
+          progress: ({ problem }) => reportProblem(problem && problemOf(problem)),
+        },
       )
       await unpack(archive, dirname(this.binary))
       this.#problem = null
       onChange()
     } catch (error) {
       this.#failedAt = performance.now()
-      tell(notAnEtcdRelease(errorText(error)).problem)
+      reportProblem(notAnEtcdRelease(errorText(error)).problem)
     } finally {
       this.#isGetting = false
     }
@@ -80,20 +83,20 @@ export class EtcdRelease {
 
 /** Extracts etcd's binaries into `directory` atomically, and removes previously extracted releases. */
 async function unpack(archive: string, directory: string): Promise<void> {
-  const beside = `${directory}.new`
-  await rm(beside, { recursive: true, force: true })
-  await mkdir(beside, { recursive: true })
+  const staging = `${directory}.new`
+  await rm(staging, { recursive: true, force: true })
+  await mkdir(staging, { recursive: true })
   const bytes = createReadStream(archive)
   const plain = createGunzip()
   pipeline(bytes, plain).catch((error: Error) => plain.destroy(error))
   for await (const { header, body } of tarEntries(plain)) {
     const name = basename(header.name)
     if (header.type === 'file' && PROGRAMS.has(name))
-      await pipeline(body, createWriteStream(join(beside, name), { mode: 0o755 }))
+      await pipeline(body, createWriteStream(join(staging, name), { mode: 0o755 }))
   }
-  if (!(await readdir(beside)).includes('etcd')) throw new Error('it does not contain etcd')
-  await syncTree(beside)
-  await rename(beside, directory)
+  if (!(await readdir(staging)).includes('etcd')) throw new Error('it does not contain etcd')
+  await syncTree(staging)
+  await rename(staging, directory)
   await syncDirectory(dirname(directory))
   for (const name of await readdir(dirname(directory)))
     if (/^program-[0-9a-f]{16}(\.new)?$/.test(name) && name !== basename(directory))

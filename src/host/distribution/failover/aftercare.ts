@@ -8,17 +8,19 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { untaintReturned } from './lost-taint.ts'
-import { settleReleased } from './released-pods.ts'
+import { resolveReleasedPods } from './released-pods.ts'
 
 /** A short poll interval: once a replacement pod is ready, half of the requests fail until the old pod is deleted. */
-const QUICK_MS = 400
+const FAST_POLL_MS = 400
 /** After this many fast polls, the replacement pod is evidently slow to start, and polling slows down. */
-const QUICK_LOOKS = 300
-const OPEN_MS = 3_000
+const FAST_POLLS_MAX = 300
+const PENDING_POLL_MS = 3_000
 const IDLE_MS = 30_000
 
-export function startAftercare(options: LocalControlPlane & { readonly log: WriteLog }): ControllerLoop {
-  let looks = 0
+export function startFailoverCleanup(
+  options: LocalControlPlane & { readonly log: WriteLog },
+): ControllerLoop {
+  let polls = 0
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
   return new ControllerLoop({
@@ -28,15 +30,15 @@ export function startAftercare(options: LocalControlPlane & { readonly log: Writ
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)
-        const waiting = await settleReleased(api, (node) => isAlive(node) && !tainted.includes(node))
-        looks = waiting === 0 ? 0 : looks + 1
-        if (waiting > 0 && looks < QUICK_LOOKS) return QUICK_MS
-        return waiting + tainted.length > 0 ? OPEN_MS : IDLE_MS
+        const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
+        polls = waiting === 0 ? 0 : polls + 1
+        if (waiting > 0 && polls < FAST_POLLS_MAX) return FAST_POLL_MS
+        return waiting + tainted.length > 0 ? PENDING_POLL_MS : IDLE_MS
       })
     },
     onError(error, failures) {
       options.log('debug', 'failover.not-ended', { message: errorText(error) })
-      return failures === 1 ? QUICK_MS : OPEN_MS
+      return failures === 1 ? FAST_POLL_MS : PENDING_POLL_MS
     },
   })
 }

@@ -41,7 +41,7 @@ export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> 
 }
 
 /** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `spared`. */
-export async function leaveSlice(
+export async function disableEndpoints(
   api: Requests,
   slice: Slice,
   node: string,

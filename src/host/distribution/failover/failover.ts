@@ -9,8 +9,8 @@ import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
 import { connectKubernetes } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
-import { startAftercare } from './aftercare.ts'
-import { giveUp } from './mark-failed.ts'
+import { startFailoverCleanup } from './aftercare.ts'
+import { markAsFailed } from './mark-failed.ts'
 
 export interface Failover {
   apply(order: FailoverOrder): void
@@ -21,24 +21,24 @@ export interface Failover {
 /** Retries are fast because clients are affected. They often fail during etcd's election (5 to 10 s in k3s). */
 const RETRY_MS = 200
 /** After this many failures, an etcd election is no longer the likely cause: retries slow down, with a warning. */
-const FAILURES_QUICK = 20
+const FAST_RETRIES_MAX = 20
 /** The failover repeats at this interval, to catch newly scheduled pods and writes by controllers with stale caches. */
-const AGAIN_MS = 5_000
+const REPEAT_MS = 5_000
 const IDLE_MS = 3_600_000
 
 export function startFailover(
   options: LocalControlPlane & { log: WriteLog; replicatedVolumes: ReadReplicatedVolumes },
 ): Failover {
   const { log } = options
-  const aftercare = startAftercare(options)
+  const aftercare = startFailoverCleanup(options)
   let order: FailoverOrder | null = null
-  let told = new Set<string>()
+  let marked = new Set<string>()
   let failures = 0
   let lastError = ''
   const lostNow = (): FailoverOrder['lost'] =>
     order !== null && performance.now() < order.until ? order.lost : []
 
-  const tell = async (): Promise<number> => {
+  const reconcile = async (): Promise<number> => {
     if (order === null || lostNow().length === 0) return IDLE_MS
     const { server, credentials } = parseKubeconfig(await options.kubeconfig())
     const servers = [server, ...order.otherServers.map(serverUrl)]
@@ -47,9 +47,9 @@ export function startFailover(
       const results = await Promise.allSettled(
         lostNow().map(async (machine) => {
           const { name } = machine
-          await giveUp(api, machine, told.has(name), options.replicatedVolumes)
-          if (!told.has(name)) log('warn', 'failover.told', { name })
-          told.add(name)
+          await markAsFailed(api, machine, marked.has(name), options.replicatedVolumes)
+          if (!marked.has(name)) log('warn', 'failover.told', { name })
+          marked.add(name)
         }),
       )
       for (const result of results) if (result.status === 'rejected') throw result.reason
@@ -58,16 +58,16 @@ export function startFailover(
       aftercare.wake()
     }
     failures = 0
-    return AGAIN_MS
+    return REPEAT_MS
   }
 
   const loop = new ControllerLoop({
-    reconcile: tell,
+    reconcile,
     onError: (error) => {
       failures += 1
       lastError = errorText(error)
       log('debug', 'failover.retry', { message: lastError })
-      return failures < FAILURES_QUICK ? RETRY_MS : AGAIN_MS
+      return failures < FAST_RETRIES_MAX ? RETRY_MS : REPEAT_MS
     },
   })
 
@@ -75,14 +75,14 @@ export function startFailover(
     apply(next) {
       const before = new Set(lostNow().map(({ name }) => name))
       order = next
-      told = new Set(next.lost.flatMap(({ name }) => (told.has(name) ? name : [])))
+      marked = new Set(next.lost.flatMap(({ name }) => (marked.has(name) ? name : [])))
       if (next.lost.every(({ name }) => before.has(name))) return
       failures = 0
       loop.wake()
     },
     problems() {
-      const names = lostNow().flatMap(({ name }) => (told.has(name) ? [] : name))
-      if (names.length === 0 || failures < FAILURES_QUICK) return []
+      const names = lostNow().flatMap(({ name }) => (marked.has(name) ? [] : name))
+      if (names.length === 0 || failures < FAST_RETRIES_MAX) return []
       return [
         {
           code: 'failover.not-told',

@@ -11,20 +11,20 @@ const KUBELET_PORT = 10_250
  * keep running while k3s restarts. The probe always takes PROBE_MS, which gives the machine's daemon time to reply too.
  */
 export async function isKubeletSilent(address: string, port = KUBELET_PORT): Promise<boolean> {
-  let isSilent = true
+  let isUnreachable = true
   const socket = connect({ host: address, port })
   socket.once('connect', () => {
-    isSilent = false
+    isUnreachable = false
     socket.destroy()
   })
   socket.on('error', (error) => {
-    isSilent &&= SILENCE.has(errorCode(error) ?? '')
+    isUnreachable &&= UNREACHABLE_ERRORS.has(errorCode(error) ?? '')
   })
   await sleep(PROBE_MS)
   await readSockets()
   socket.destroy()
-  return isSilent
+  return isUnreachable
 }
 
 /** The errors that mean the remote machine is unreachable. Others, such as EMFILE, are local and prove nothing. */
-const SILENCE: ReadonlySet<string> = new Set(['EHOSTUNREACH', 'ETIMEDOUT'])
+const UNREACHABLE_ERRORS: ReadonlySet<string> = new Set(['EHOSTUNREACH', 'ETIMEDOUT'])

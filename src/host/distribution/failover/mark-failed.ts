@@ -21,7 +21,7 @@ import {
   type Pod,
   podSchema,
 } from '../kubernetes/schemas.ts'
-import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
+import { disableEndpoints, lastPodsOn, readSlices } from './endpoints.ts'
 import { hasReportedSince, taintAsLost } from './lost-taint.ts'
 import { mayMove, UNREACHABLE } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
@@ -29,19 +29,19 @@ import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
-/** Marks the machine as failed. A repeated call (`isAgain`) does nothing if the kubelet has renewed its Lease since. */
-export async function giveUp(
+/** Marks the machine as failed. A repeated call (`isRepeat`) does nothing if the kubelet has renewed its Lease since. */
+export async function markAsFailed(
   api: Requests,
   machine: LostMachine,
-  isAgain: boolean,
+  isRepeat: boolean,
   readVolumes: ReadReplicatedVolumes = async () => [],
 ): Promise<void> {
   const node = await readObject(api, nodePath(machine.name), nodeSchema)
   // A k0s controller may run without a kubelet, and then has no Node.
-  if (node === null) return await freeLeases(api, machine)
-  if (isAgain && (await hasReportedSince(api, node))) return
+  if (node === null) return await releaseLeases(api, machine)
+  if (isRepeat && (await hasReportedSince(api, node))) return
   const tainting = taintAsLost(api, node)
-  await all([freeLeases(api, machine), tainting, emptyNode(api, node, tainting, readVolumes)])
+  await all([releaseLeases(api, machine), tainting, failOverPods(api, node, tainting, readVolumes)])
 }
 
 /** Works like Promise.all, but waits for every promise to settle before it rejects. */
@@ -50,7 +50,7 @@ async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.all(steps)
 }
 
-async function emptyNode(
+async function failOverPods(
   api: Requests,
   node: NodeObject,
   tainting: Promise<void>,
@@ -70,7 +70,9 @@ async function emptyNode(
     marking,
     moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
     // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
-    Promise.allSettled([marking]).then(() => all(slices.map((slice) => leaveSlice(api, slice, name, last)))),
+    Promise.allSettled([marking]).then(() =>
+      all(slices.map((slice) => disableEndpoints(api, slice, name, last))),
+    ),
     // Taint the Node first, or replacement pods could be scheduled on the failed machine.
     Promise.allSettled([marking, tainting]).then(() =>
       all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
@@ -109,7 +111,7 @@ const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
  * Releases the leader election leases that the failed machine holds, so that another server acquires them at once. The
  * host name in the holder identity (`rack-1_5c2f…`) must match exactly, because a live k3s exits if it loses a lease.
  */
-async function freeLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
+async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
   if (hostName === null) return
   await all(
     CONTROLLERS.map(async (name) => {

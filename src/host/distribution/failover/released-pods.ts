@@ -29,7 +29,7 @@ export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Prom
 }
 
 /** Deletes or reattaches the pods that a failover detached from their ReplicaSet. Returns how many remain. */
-export async function settleReleased(api: Requests, isBack: (node: string) => boolean): Promise<number> {
+export async function resolveReleasedPods(api: Requests, isBack: (node: string) => boolean): Promise<number> {
   const pods = (await listPods(api, { labelSelector: RELEASED })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
   const slices = await readSlices(api)
@@ -38,13 +38,13 @@ export async function settleReleased(api: Requests, isBack: (node: string) => bo
   let waiting = 0
   for (const pod of pods) {
     if (!last.has(pod.metadata.uid)) await deletePod(api, pod.metadata)
-    else if (isBack(pod.spec.nodeName)) await giveBack(api, pod)
+    else if (isBack(pod.spec.nodeName)) await reattachPod(api, pod)
     else waiting += 1
   }
   return waiting
 }
 
-async function giveBack(api: Requests, pod: Pod): Promise<void> {
+async function reattachPod(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
   const owner = pathOf('/apis/apps/v1', 'replicasets', { namespace, name: annotations[RELEASED] ?? '' })
   // If the ReplicaSet was deleted in the meantime, nothing else would ever delete this pod.

@@ -8,21 +8,24 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 
-const KNOB = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
+const SYSCTL_PATH = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
 /** The kernel's default timeout. Any other value was set by an operator, and is left unchanged. */
 const KERNEL_SECONDS = '120'
 const SECONDS = '5'
 /** The sysctl file is polled, because it exists only after kube-proxy has loaded the conntrack module. */
-const LOOK_MS = 10_000
+const POLL_MS = 10_000
 
-export const forgetUnansweredConnections = (isWanted: () => boolean, knob = KNOB): ControllerLoop =>
+export const forgetUnansweredConnections = (
+  isWanted: () => boolean,
+  sysctlPath = SYSCTL_PATH,
+): ControllerLoop =>
   new ControllerLoop({
     async reconcile() {
-      if (isWanted() && (await readFile(knob, 'utf8')).trim() === KERNEL_SECONDS)
-        await writeFile(knob, SECONDS)
-      return LOOK_MS
+      if (isWanted() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_SECONDS)
+        await writeFile(sysctlPath, SECONDS)
+      return POLL_MS
     },
     // Errors are ignored: the sysctl may be read-only in a container, which only costs a few requests in a failover.
-    onError: () => LOOK_MS,
+    onError: () => POLL_MS,
     isCoalesced: true,
   })

@@ -46,20 +46,20 @@ export function k0sClusterConfig(
             name: self.name,
             'listen-client-urls': clients,
             'advertise-client-urls': clientUrl(self.address),
-            ...etcdPace(settings),
+            ...etcdTimingFlags(settings),
           },
         },
       },
       network: {
         nodeLocalLoadBalancing: balancer(settings, version),
-        ...(isRoutedAlone(machine, version) ? { kuberouter: kubeRouter(machine) } : {}),
+        ...(needsFullOverlay(machine, version) ? { kuberouter: kubeRouter(machine) } : {}),
       },
     },
   }
 }
 
 /** Returns etcd's heartbeat and election timeout flags as strings, which k0s requires. */
-function etcdPace(settings: KubernetesSettings): Readonly<Record<string, string>> {
+function etcdTimingFlags(settings: KubernetesSettings): Readonly<Record<string, string>> {
   const heartbeatMs = settings.etcdHeartbeatMs ?? null
   if (heartbeatMs === null) return {}
   return {
@@ -85,7 +85,7 @@ const kubeRouter = ({ mtu }: MachineNetwork): object => ({
 
 const IP_HEADER = 20
 
-const isRoutedAlone = ({ isTunnel }: MachineNetwork, version: string | null): boolean =>
+const needsFullOverlay = ({ isTunnel }: MachineNetwork, version: string | null): boolean =>
   isTunnel && releasesWith('pods-on-mesh', version) === null
 
 /**

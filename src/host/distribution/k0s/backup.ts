@@ -35,11 +35,11 @@ export async function ensureBackup(
 
 /** Only a few backups are kept, because each also contains k0s' container images. */
 const BACKUPS_KEPT = 2
-const MADE = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
+const ROLLOUT_BACKUP = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 
 /** Deletes old backups that muster made before rollouts. Backups made by an operator are never deleted. */
 async function dropOldBackups(backups: string): Promise<void> {
-  const made = namesIn(backups).filter((name) => MADE.test(name))
+  const made = namesIn(backups).filter((name) => ROLLOUT_BACKUP.test(name))
   const ages = await Promise.all(
     made.map(async (name) => ({ name, at: (await stat(join(backups, name))).mtimeMs })),
   )
@@ -66,7 +66,7 @@ export async function makeBackup(
 }
 
 /** Returns the path of the file that records, during a restore, where the old data was moved. */
-const noteOf = ({ state }: K0sPaths, epoch: number): string => join(state, `restoring-${epoch}`)
+const restoreRecordPath = ({ state }: K0sPaths, epoch: number): string => join(state, `restoring-${epoch}`)
 
 /** Rolls back an interrupted restore, whose partial data has the backup's marker. Returns whether there was one. */
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
@@ -74,7 +74,7 @@ export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'ge
   const epochs = namesIn(paths.state).flatMap((name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [])
   let isUndone = false
   for (const epoch of epochs.map(Number)) {
-    const note = noteOf(paths, epoch)
+    const note = restoreRecordPath(paths, epoch)
     const hasEnded = marker?.genesis === genesis && marker.epoch >= epoch
     if (!hasEnded) await takeBack(paths, await readFile(note, 'utf8'))
     await rm(note, { force: true })
@@ -92,13 +92,13 @@ export async function restoreBackup(
   { install, loop, note }: ResetContext,
 ): Promise<void> {
   await undoRestore(paths, order)
-  const cutOff = noteOf(paths, order.epoch)
+  const recordPath = restoreRecordPath(paths, order.epoch)
   const { isPresent, marker } = readData(paths)
   if (isPresent && !isEarlierEpoch(marker, order, order.made)) throw foreignData(paths.data, marker, order)
   const { path: archive } = await readOpenedBackup(paths.state, backup)
   const binary = await install()
   loop.throwIfSuperseded(order)
-  const aside = await setAside(paths, marker?.epoch ?? 0, (made) => writeDurably(cutOff, made))
+  const aside = await setAside(paths, marker?.epoch ?? 0, (made) => writeDurably(recordPath, made))
   const temporary = join(paths.state, 'restoring')
   await mkdir(temporary, { recursive: true, mode: 0o700 })
   const args = ['restore', archive, '--data-dir', paths.data, '--config-out', join(temporary, 'k0s.yaml')]
@@ -111,7 +111,7 @@ export async function restoreBackup(
   await rm(temporary, { recursive: true, force: true })
   if (!result.ok || !readData(paths).hasLog) {
     await takeBack(paths, aside)
-    await rm(cutOff, { force: true })
+    await rm(recordPath, { force: true })
     throw restoreFailed(result.why || result.stderr || result.stdout)
   }
   const why = await renewClusterId(paths.etcd, order)
@@ -120,7 +120,7 @@ export async function restoreBackup(
   for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
-  await rm(cutOff, { force: true })
+  await rm(recordPath, { force: true })
   note('datastore.moved-aside', { path: aside })
   note('datastore.restored', { epoch: order.epoch, backup })
 }

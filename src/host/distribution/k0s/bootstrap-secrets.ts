@@ -5,7 +5,7 @@ import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { type KubernetesApi, KubernetesApiError, secretPath } from '../kubernetes/api.ts'
 import { nullOnStatus } from '../kubernetes/api-error.ts'
 import { listObjects } from '../kubernetes/objects.ts'
-import { notInvited } from '../kubernetes/problems/kubernetes-problems.ts'
+import { joinTokensFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { metadataSchema, stringMap } from '../kubernetes/schemas.ts'
 import { BOOTSTRAP_LABEL, bootstrapSecret, bootstrapToken } from './tokens.ts'
 
@@ -23,20 +23,20 @@ export async function ensureBootstrapSecrets(order: KubernetesOrder, api: Kubern
   try {
     const options = { labelSelector: BOOTSTRAP_LABEL, isRequired: true }
     const all = await listObjects(api, secretPath(NAMESPACE), secretSchema, options)
-    const there = all.filter(({ metadata }) => BOOTSTRAP_LABEL in metadata.labels)
-    for (const invitation of wanted) {
-      const found = there.find(({ metadata }) => metadata.name === invitation.metadata.name)
+    const existing = all.filter(({ metadata }) => BOOTSTRAP_LABEL in metadata.labels)
+    for (const desired of wanted) {
+      const found = existing.find(({ metadata }) => metadata.name === desired.metadata.name)
       // HTTP 409 means that another server has just created the Secret.
-      if (found === undefined) await nullOnStatus(409, api.request('POST', secretPath(NAMESPACE), invitation))
-      else if (!isDeepStrictEqual(found.data, invitation.data))
-        await api.request('PUT', secretPath(NAMESPACE, invitation.metadata.name), invitation)
+      if (found === undefined) await nullOnStatus(409, api.request('POST', secretPath(NAMESPACE), desired))
+      else if (!isDeepStrictEqual(found.data, desired.data))
+        await api.request('PUT', secretPath(NAMESPACE, desired.metadata.name), desired)
     }
     const names = wanted.map(({ metadata }) => metadata.name)
-    for (const { metadata } of there) {
+    for (const { metadata } of existing) {
       if (!names.includes(metadata.name)) await api.delete(secretPath(NAMESPACE, metadata.name))
     }
   } catch (error) {
-    if (error instanceof KubernetesApiError) throw notInvited('k0s', error.message)
+    if (error instanceof KubernetesApiError) throw joinTokensFailed('k0s', error.message)
     throw error
   }
 }

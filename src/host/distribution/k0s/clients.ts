@@ -11,7 +11,7 @@ import {
   isHttpsReachable,
   type KubernetesApi,
 } from '../kubernetes/api.ts'
-import { nullIfRefused, observeEtcd, readCredentials } from '../kubernetes/observe-etcd.ts'
+import { nullOnApiError, observeEtcd, readCredentials } from '../kubernetes/observe-etcd.ts'
 import { ETCD_CLIENT_PORT, ETCD_PEER_PORT, serverUrl } from '../kubernetes/paths.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
 import { ensureBootstrapSecrets } from './bootstrap-secrets.ts'
@@ -55,15 +55,17 @@ export class K0sClients {
     const addresses = order.role === 'server' ? [OWN] : order.members.map(({ address }) => address)
     for (const address of known === null ? [] : addresses) {
       const api = connectKubernetes(serverUrl(address), known)
-      if ((await nullIfRefused(api.node(order.self.name))) !== null) return api
+      if ((await nullOnApiError(api.node(order.self.name))) !== null) return api
       api.close()
     }
     return null
   }
 
-  async look(order: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(order: KubernetesOrder): Promise<ClusterObservation> {
     const connections = await this.#connect(order)
-    return order.role === 'server' ? this.#lookAtServer(order, connections) : lookAtNode(order, connections)
+    return order.role === 'server'
+      ? this.#observeServer(order, connections)
+      : observeAgent(order, connections)
   }
 
   close(): void {
@@ -72,16 +74,16 @@ export class K0sClients {
     this.#opened = null
   }
 
-  async #lookAtServer(order: KubernetesOrder, { etcd }: Connections): Promise<ClusterObservation> {
+  async #observeServer(order: KubernetesOrder, { etcd }: Connections): Promise<ClusterObservation> {
     const { api } = this
     const [isReady, isJoinable, nodes, datastore] = await Promise.all([
       api?.isHealthy('/readyz') ?? false,
       isHttpsReachable(serverUrl(OWN, JOIN_PORT)),
-      api === null ? null : nullIfRefused(api.nodes()),
+      api === null ? null : nullOnApiError(api.nodes()),
       // muster names etcd members after their nodes.
       observeEtcd(order, etcd, (member) => member),
     ])
-    if (etcd !== null) await keepAddress(order, etcd, datastore)
+    if (etcd !== null) await correctPeerUrl(order, etcd, datastore)
     // The API reports Kubernetes' version, not k0s': v1.36.1+k0s instead of v1.36.1+k0s.0.
     const all = nodes?.map((node) => ({ ...node, version: null })) ?? []
     const apiReady = isReady && isJoinable
@@ -134,7 +136,7 @@ export class K0sClients {
 }
 
 /** Corrects the only etcd member's peer URL, since `k0s restore` keeps the URL of the machine that made the backup. */
-async function keepAddress(
+async function correctPeerUrl(
   { self }: KubernetesOrder,
   etcd: EtcdClient,
   { members: [own, ...others], hasQuorum }: EtcdObservation,
@@ -144,9 +146,9 @@ async function keepAddress(
   await etcd.updatePeerUrl(urlOf(OWN, ETCD_CLIENT_PORT), own.id, url)
 }
 
-async function lookAtNode({ self }: KubernetesOrder, { apis }: Connections): Promise<ClusterObservation> {
+async function observeAgent({ self }: KubernetesOrder, { apis }: Connections): Promise<ClusterObservation> {
   for (const api of apis.values()) {
-    const node = await nullIfRefused(api.node(self.name))
+    const node = await nullOnApiError(api.node(self.name))
     if (node !== null) return { ...NOTHING_OBSERVED, self: node, apiReady: true }
   }
   return NOTHING_OBSERVED

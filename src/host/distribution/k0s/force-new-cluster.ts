@@ -21,10 +21,10 @@ export function forceNewK0sCluster(
     data: { path: paths.data, markerPath: paths.marker, changed: paths.etcd },
     dataDirectory: paths.etcd,
     binary: programOf(paths),
-    args: aloneArguments(order.self.name, paths),
+    args: loopbackArguments(order.self.name, paths),
     environment,
     log: join(paths.state, 'etcd.log'),
-    isAlone: readsAlone,
+    isAlone: hasQuorumAlone,
     failed: ({ text }: { readonly text: string }) => resetFailed('k0s', text),
   }
   return forceNewCluster(order, readData(paths), etcd, by)
@@ -40,7 +40,7 @@ function programOf({ data }: K0sPaths): string {
 const HEALTH_URL = 'http://127.0.0.1:2381'
 
 /** Builds the flags to run etcd on loopback only. Client certificates are required, to keep local users out. */
-function aloneArguments(name: string, { etcd, pki }: K0sPaths): string[] {
+function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
   const [clients, peers] = [ETCD_CLIENT_PORT, ETCD_PEER_PORT].map((port) => urlOf('127.0.0.1', port))
   const keys = join(pki, 'etcd')
   return [
@@ -64,7 +64,7 @@ function aloneArguments(name: string, { etcd, pki }: K0sPaths): string[] {
 }
 
 /** Whether etcd has a quorum, which without reachable peers means that it is the only member. NOSPACE is ignored. */
-async function readsAlone(): Promise<boolean> {
+async function hasQuorumAlone(): Promise<boolean> {
   try {
     const answer = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {
       signal: AbortSignal.timeout(REQUEST_MS),

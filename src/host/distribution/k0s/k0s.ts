@@ -75,7 +75,7 @@ export function k0sDistro(options: K0sOptions): Distro {
    * demotion. A kubelet renews its certificate only while running, and k0s ignores the join token if `kubelet.conf`
    * exists, so a node that was off for too long could otherwise never rejoin.
    */
-  const tidyKubelet = async (order: KubernetesOrder): Promise<void> => {
+  const resetStaleKubelet = async (order: KubernetesOrder): Promise<void> => {
     if (order.clusterId === null) return
     const known = kubeletCluster(paths.kubeletConfig)
     if (known === null) return
@@ -103,7 +103,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     checkPorts: (order) => checkPorts(order),
     async writeFiles(order, { machine, target, version }) {
       const token = tokenFor(order, target)
-      await tidyKubelet(order)
+      await resetStaleKubelet(order)
       if (token !== null) await writeIfChanged(paths.joinToken, token)
       if (order.role === 'agent') return
       await moveForeignAside(paths.config, (text) => text.startsWith(HEADER))
@@ -129,7 +129,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     },
     isReachable: (address, role) =>
       isHttpsReachable(serverUrl(address, ...(role === 'server' ? [JOIN_PORT] : []))),
-    observe: (order) => clients.look(order),
+    observe: (order) => clients.observe(order),
     hasNode,
     hasFormerToken: () => false,
     // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.

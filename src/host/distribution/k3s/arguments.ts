@@ -53,7 +53,7 @@ export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sCon
     ...(target === null ? {} : { server: serverUrl(target) }),
     ...(role === 'server' ? serverPart(order, input) : {}),
     // The external IP is the address at which k3s exposes the API server, ingress and load balancers to the LAN.
-    ...(outsideAddress === null || replaceArgs || leadsAround(settings, machine)
+    ...(outsideAddress === null || replaceArgs || bypassesMesh(settings, machine)
       ? {}
       : { 'node-external-ip': [outsideAddress] }),
     // flannel gives pods the MTU of this interface, less 50 bytes for VXLAN.
@@ -99,7 +99,7 @@ function serverPart(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
  * Whether setting an external IP would bypass the mesh. With `--flannel-external-ip`, k3s sends pod traffic and kubelet
  * requests to that IP, which is unreachable behind NAT. Without an external IP, k3s uses the mesh address.
  */
-const leadsAround = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
+const bypassesMesh = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
   isTunnel && isFlagSet(server.args, 'flannel-external-ip')
 
 function etcdPart(settings: KubernetesSettings, version: string | null): K3sConfig {
@@ -124,14 +124,14 @@ export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<R
 })
 
 /** Configuration keys that change with the server list or the LAN address. Changing them does not restart k3s. */
-const FOLLOWING: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
+const KEYS_WITHOUT_RESTART: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
 export function restartFingerprint(
   order: KubernetesOrder,
   configuration: K3sConfig,
   environment: Readonly<Record<string, string>>,
 ): string {
-  const kept = Object.entries(configuration).filter(([key]) => !FOLLOWING.has(key))
+  const kept = Object.entries(configuration).filter(([key]) => !KEYS_WITHOUT_RESTART.has(key))
   const { version, settings, role, secret, agentSecret, made } = order
   // Tokens are part of the fingerprint, because k3s reads them only at startup.
   const tokens = [secret && serverPassword(secret, made), agentSecret && agentPassword(agentSecret, made)]

@@ -18,5 +18,5 @@ type Given = Parameters<typeof findCidrOverlap>
 
 export const k3sCidrOverlap = (
   args: readonly string[],
-  ...others: [interfaces: Given[1], servers: Given[2], isFounded?: boolean]
+  ...others: [interfaces: Given[1], servers: Given[2], clusterExists?: boolean]
 ): CidrOverlap | null => findCidrOverlap(k3sCidrs(args), ...others)

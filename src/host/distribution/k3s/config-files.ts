@@ -23,7 +23,7 @@ export async function writeFiles(
   await writeMirrors(order.settings, paths, version)
   if (order.role === 'agent') return
   await writeKubeVip(order.settings, paths, machine.lanInterface)
-  await letDatastoreWin(join(paths.server, 'cred/passwd'))
+  await backdatePasswd(join(paths.server, 'cred/passwd'))
 }
 
 /**
@@ -31,7 +31,7 @@ export async function writeFiles(
  * start, but the copy only in a token rotation. If they differ and the file is 3 s newer, k3s refuses to start ("newer
  * than datastore and could cause a cluster outage"). After an agent token change, this hits every second start.
  */
-async function letDatastoreWin(passwd: string): Promise<void> {
+async function backdatePasswd(passwd: string): Promise<void> {
   const found = await stat(passwd).catch(() => null)
   if (found !== null && found.mtimeMs > 0) await utimes(passwd, 0, 0)
 }

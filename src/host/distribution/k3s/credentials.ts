@@ -16,9 +16,9 @@ import type { K3sPaths } from './paths.ts'
 export async function discardTornCredentials(paths: K3sPaths): Promise<string[]> {
   const texts = new Map<string, string>()
   for (const path of await credentialFiles(paths)) texts.set(path, (await readIfExists(path)) ?? '')
-  const whole = new Map([...texts].filter(([path, text]) => !isTorn(path, text)))
-  const stale = [...whole.keys()].filter((path) => isStale(path, whole, paths))
-  const all = [...stale, ...[...texts.keys()].filter((path) => !whole.has(path))]
+  const intact = new Map([...texts].filter(([path, text]) => !isTorn(path, text)))
+  const stale = [...intact.keys()].filter((path) => isStale(path, intact, paths))
+  const all = [...stale, ...[...texts.keys()].filter((path) => !intact.has(path))]
   for (const path of all) await discard(path)
   return all
 }
@@ -50,14 +50,14 @@ async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<strin
 
 function isTorn(path: string, text: string): boolean {
   if (text === '' || text.startsWith('\0\0') || text.endsWith('\0\0')) return true
-  if (basename(path) === PORT_CERTIFICATE) return jsonOrNull(text) === null
+  if (basename(path) === SERVING_CERTIFICATE) return jsonOrNull(text) === null
   return text.match(/^-----BEGIN /gm)?.length !== text.match(/^-----END .+-----/gm)?.length
 }
 
-const PORT_CERTIFICATE = 'dynamic-cert.json'
+const SERVING_CERTIFICATE = 'dynamic-cert.json'
 
 /** Maps a file in `tls` to related files. It must be regenerated if any of them is missing or corrupt. */
-const MADE_WITH: Readonly<Record<string, readonly string[]>> = {
+const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
   // k3s rewrites a kubeconfig only when it reissues the certificate that the kubeconfig refers to.
   'client-admin.crt': ['cred/admin.kubeconfig'],
   'client-supervisor.crt': ['cred/supervisor.kubeconfig'],
@@ -66,16 +66,16 @@ const MADE_WITH: Readonly<Record<string, readonly string[]>> = {
   'client-kube-apiserver.crt': ['cred/api-server.kubeconfig'],
   'client-k3s-cloud-controller.crt': ['cred/cloud-controller.kubeconfig'],
   // k3s would keep serving this cached certificate, even after regenerating the CA.
-  [PORT_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
+  [SERVING_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
 }
 
 /** Whether an intact file must be discarded, because a related file is corrupt or its private key does not match. */
-function isStale(path: string, whole: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
-  if (MADE_WITH[basename(path)]?.some((other) => !whole.has(join(server, other)))) return true
+function isStale(path: string, intact: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
+  if (RELATED_FILES[basename(path)]?.some((other) => !intact.has(join(server, other)))) return true
   if (!path.endsWith('.crt') || path.endsWith('-ca.crt')) return false
   // A renewal writes the key before the certificate, so a power cut can leave a mismatched pair.
   const key = path.replace(/crt$/, 'key')
-  return whole.has(key) && !isPair(whole.get(path), whole.get(key))
+  return intact.has(key) && !isPair(intact.get(path), intact.get(key))
 }
 
 function isPair(certificate = '', key = ''): boolean {

@@ -45,7 +45,7 @@ const CAUSES: CausePatterns = [
 ]
 
 /** Patterns of an incomplete bootstrap. They apply only to the latest start, as older data may be gone. */
-const NEVER_BEGAN: CausePatterns = [
+const INCOMPLETE_BOOTSTRAP: CausePatterns = [
   [
     /no bootstrap data found in datastore|failed to read consistent index|failed to stat MVCC KV store/,
     'never-began',
@@ -54,7 +54,7 @@ const NEVER_BEGAN: CausePatterns = [
 
 export function k3sExitReason(output: string): ExitReason {
   const last = output.slice(Math.max(0, output.lastIndexOf('Starting k3s')))
-  const began = findExitReason(NEVER_BEGAN, last)
+  const began = findExitReason(INCOMPLETE_BOOTSTRAP, last)
   if (began.cause === 'never-began') return began
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
@@ -65,11 +65,11 @@ export function k3sExitReason(output: string): ExitReason {
 
 const SHUTDOWN = 'Shutdown request received: '
 /** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
-const LAST_WORDS = /level=fatal|leaderelection lost|^panic: /i
+const FATAL_LINE = /level=fatal|leaderelection lost|^panic: /i
 
 /** Returns the first fatal message. Since November 2025, k3s stops its components in turn, which logs more errors. */
 function reasonIn(last: string): string | null {
-  const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || LAST_WORDS.test(line))
+  const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || FATAL_LINE.test(line))
   if (line === undefined) return null
   const { text } = findExitReason([], line)
   if (!line.includes(SHUTDOWN)) return text

@@ -78,8 +78,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     self: KubernetesNode | null,
   ): Promise<void> => {
     const api = clients.current?.api ?? null
-    const isPersons = isFlagSet(settings[role].args, 'node-external-ip')
-    if (api === null || self === null || config === null || isPersons) return
+    const isSetByUser = isFlagSet(settings[role].args, 'node-external-ip')
+    if (api === null || self === null || config === null || isSetByUser) return
     // Errors are ignored, because the next poll retries.
     await setExternalIp(self, externalIpIn(config), api).catch(() => false)
   }
@@ -120,8 +120,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
       // Servers are not restarted automatically: several may have lost their pod network at once, risking the quorum.
-      const isForPerson = podNetwork.isLost && order.role === 'server'
-      return isForPerson ? [...warnings, podsCutOff(K3S.services.server)] : warnings
+      const needsManualRestart = podNetwork.isLost && order.role === 'server'
+      return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
     isPodNetworkLost: () => podNetwork.isLost,
     // No files need to be shared, because k3s serves its CA certificate without authentication.

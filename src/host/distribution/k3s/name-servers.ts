@@ -11,7 +11,7 @@ import { readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { HEADER } from './arguments.ts'
 
 /** The host's resolver files, in the order k3s tries them. The second lists systemd-resolved's upstream servers. */
-const OF_MACHINE = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf']
+const HOST_RESOLVER_FILES = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf']
 const UNUSABLE_IN_PODS = ['loopback', 'linkLocal', 'multicast', 'broadcast', 'unspecified']
 
 export class PodNameServers {
@@ -45,7 +45,7 @@ export class PodNameServers {
     // Skip a leftover file that the kubelet does not use. Releases without a kubelet config file cannot be checked.
     const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
     if (kubelet?.includes(path) === false) return
-    for (const file of OF_MACHINE) {
+    for (const file of HOST_RESOLVER_FILES) {
       const lines = usableLines((await readIfExists(join(this.#root, file))) ?? '')
       if (!lines.some((line) => line.startsWith('nameserver'))) continue
       await writeIfChanged(path, [HEADER, ...lines, ''].join('\n'), 0o644)

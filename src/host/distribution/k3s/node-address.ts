@@ -5,9 +5,9 @@
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode, nodePath } from '../kubernetes/api.ts'
 
 /** The Node annotations that k3s' cloud controller reads. The kubelet writes the second, and both must agree. */
-const NOTED = 'k3s.io/internal-ip'
-const PROVIDED = 'alpha.kubernetes.io/provided-node-ip'
-const NOWHERE = '0.0.0.0'
+const INTERNAL_IP = 'k3s.io/internal-ip'
+const PROVIDED_IP = 'alpha.kubernetes.io/provided-node-ip'
+const UNSPECIFIED_IP = '0.0.0.0'
 
 type Api = Pick<KubernetesApi, 'request'>
 
@@ -15,13 +15,13 @@ export async function setInternalIp(node: KubernetesNode, address: string, api: 
   const others = node.addresses.filter(({ type }) => type !== 'InternalIP')
   if (node.addresses.some((one) => one.type === 'InternalIP' && one.address === address)) return false
   const addresses = [{ type: 'InternalIP', address }, ...others]
-  await patchStatus(node, { [NOTED]: address, [PROVIDED]: address }, addresses, api)
+  await patchStatus(node, { [INTERNAL_IP]: address, [PROVIDED_IP]: address }, addresses, api)
   return true
 }
 
 /** Clears the Node's addresses. The cloud controller then ignores the Node until its kubelet reports an address. */
 export async function clearAddress(node: KubernetesNode, api: Api): Promise<void> {
-  await patchStatus(node, { [PROVIDED]: NOWHERE }, null, api)
+  await patchStatus(node, { [PROVIDED_IP]: UNSPECIFIED_IP }, null, api)
 }
 
 async function patchStatus(

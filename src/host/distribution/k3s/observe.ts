@@ -5,7 +5,7 @@ import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { EtcdClient } from '../etcd/client.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import { type ClientCredentials, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
-import { nullIfRefused, observeEtcd, readCredentials } from '../kubernetes/observe-etcd.ts'
+import { nullOnApiError, observeEtcd, readCredentials } from '../kubernetes/observe-etcd.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
 import { REQUEST_MS } from '../timing.ts'
 import type { K3sPaths } from './paths.ts'
@@ -30,7 +30,7 @@ export async function etcdCredentials({
 const HEALTH = 'http://127.0.0.1:2381/readyz'
 
 /** Returns the role of a local etcd member that does not serve clients yet, or null if a linearizable read fails. */
-async function earlyStanding(): Promise<'voter' | 'learner' | null> {
+async function startupMemberState(): Promise<'voter' | 'learner' | null> {
   const [votes, reads] = await Promise.all(['non_learner', 'linearizable_read'].map(statusOf))
   if (reads !== 200) return null
   return votes === 200 ? 'voter' : votes === 503 ? 'learner' : null
@@ -77,10 +77,10 @@ export async function observeServer(
   isStarting: boolean,
 ): Promise<ClusterObservation> {
   const [clusterId, datastore] = await Promise.all([
-    nullIfRefused(cacerts(anonymous).then(caHash)),
+    nullOnApiError(cacerts(anonymous).then(caHash)),
     order.settings.external
       ? null
-      : observeEtcd(order, etcd, nodeOfMember, isStarting ? earlyStanding : undefined),
+      : observeEtcd(order, etcd, nodeOfMember, isStarting ? startupMemberState : undefined),
   ])
   // Skip the API server while etcd is starting: the request would hang, and delay this learner's promotion.
   if (datastore?.isEarly === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
@@ -89,8 +89,8 @@ export async function observeServer(
   const asked = isStarting && !isReady ? null : api
   const [isSupervising, version, nodes] = await Promise.all([
     password === null || asked === null ? password === null : isSupervised(asked, password),
-    asked === null ? null : nullIfRefused(asked.version()),
-    asked === null ? null : nullIfRefused(asked.nodes()),
+    asked === null ? null : nullOnApiError(asked.version()),
+    asked === null ? null : nullOnApiError(asked.nodes()),
   ])
   const elsewhere: EtcdObservation = {
     ...ETCD_UNOBSERVED,
@@ -122,6 +122,6 @@ export async function observeAgent(
   order: KubernetesOrder,
   api: KubernetesApi | null,
 ): Promise<ClusterObservation> {
-  const self = api === null ? null : await nullIfRefused(api.node(order.self.name))
+  const self = api === null ? null : await nullOnApiError(api.node(order.self.name))
   return { ...NOTHING_OBSERVED, self, version: self?.version ?? null, apiReady: self !== null }
 }

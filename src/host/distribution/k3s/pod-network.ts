@@ -14,9 +14,9 @@ import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 
 const DEVICE = 'flannel.1'
 /** How long the pod network may be missing. k3s creates it within seconds of a restart; flannel retries every 30 s. */
-const PATIENCE_MS = 45_000
+const TIMEOUT_MS = 45_000
 /** A longer timeout for a k3s that was running before the daemon started, because the machine may have just booted. */
-const FOUND_PATIENCE_MS = 120_000
+const ADOPTED_TIMEOUT_MS = 120_000
 
 /** flannel's backend, such as `vxlan` or `host-gw`. It is null if another CNI plugin is in use. */
 export type FlannelBackend = string | null
@@ -69,10 +69,10 @@ export class PodNetwork {
     if (isSeen) this.#index = index
     if (isThere && through !== null) this.#isMade = true
     this.#goneAt = isThere || through === null ? null : (this.#goneAt ?? now)
-    const patienceMs = this.#isMade === null ? FOUND_PATIENCE_MS : PATIENCE_MS
+    const timeoutMs = this.#isMade === null ? ADOPTED_TIMEOUT_MS : TIMEOUT_MS
     // For a k3s that was already running, expect a VXLAN device, but expect routes only after seeing them once.
     const isMade = this.#isMade ?? backend === 'vxlan'
-    this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= patienceMs
+    this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= timeoutMs
   }
 }
 

@@ -34,9 +34,9 @@ type RestoreNote = z.infer<typeof formerSchema>
 const pathIn = ({ state }: K3sPaths): string => join(state, 'former-token.json')
 const textOf = (former: RestoreNote): string => `${JSON.stringify(former)}\n`
 
-type Of = Pick<KubernetesOrder, 'epoch'>
+type WithEpoch = Pick<KubernetesOrder, 'epoch'>
 
-function readFormer(paths: K3sPaths, { epoch }: Of): RestoreNote | null {
+function readFormer(paths: K3sPaths, { epoch }: WithEpoch): RestoreNote | null {
   try {
     const former = formerSchema.parse(JSON.parse(readFileSync(pathIn(paths), 'utf8')))
     return former.epoch === epoch ? former : null
@@ -45,7 +45,11 @@ function readFormer(paths: K3sPaths, { epoch }: Of): RestoreNote | null {
   }
 }
 
-export async function noteRestore(paths: K3sPaths, { epoch }: Of, password: string | null): Promise<void> {
+export async function noteRestore(
+  paths: K3sPaths,
+  { epoch }: WithEpoch,
+  password: string | null,
+): Promise<void> {
   await writeDurably(pathIn(paths), textOf({ version: 1, epoch, password, isTold: true }))
 }
 
@@ -57,17 +61,18 @@ export function checkTokenCanChange(paths: K3sPaths, password: string): void {
     throw tooOldForBackup(`${version}`, releases)
 }
 
-export const isRestoreUnfinished = (paths: K3sPaths, order: Of): boolean => readFormer(paths, order) !== null
+export const isRestoreUnfinished = (paths: K3sPaths, order: WithEpoch): boolean =>
+  readFormer(paths, order) !== null
 
-export const hasFormerToken = (paths: K3sPaths, order: Of): boolean =>
+export const hasFormerToken = (paths: K3sPaths, order: WithEpoch): boolean =>
   readFormer(paths, order)?.password != null
 
-export function passwordOfBackup(paths: K3sPaths, order: Of): string | null {
+export function passwordOfBackup(paths: K3sPaths, order: WithEpoch): string | null {
   const former = readFormer(paths, order)
   return former?.isTold === true ? former.password : null
 }
 
-export function tryOtherToken(paths: K3sPaths, order: Of): void {
+export function tryOtherToken(paths: K3sPaths, order: WithEpoch): void {
   const former = readFormer(paths, order)
   if (former !== null) writeDurablySync(pathIn(paths), textOf({ ...former, isTold: !former.isTold }))
 }

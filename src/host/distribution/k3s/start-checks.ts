@@ -30,10 +30,10 @@ export async function checkOrder(
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
   if (role === 'server' && settings.external && endpoint === null) throw noEndpoint('k3s')
-  const isFounded = order.clusterId !== null
-  const overlap = k3sCidrOverlap(settings.server.args, machine.ranges, [self, ...servers], isFounded)
+  const clusterExists = order.clusterId !== null
+  const overlap = k3sCidrOverlap(settings.server.args, machine.ranges, [self, ...servers], clusterExists)
   if (overlap !== null) {
-    const how = isFounded
+    const how = clusterExists
       ? 'give the other network another range: k3s keeps the ranges that its cluster was founded with'
       : `choose another range, such as \`args: [--${overlap.flag}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
     throw rangesOverlap('k3s', overlap, how)

@@ -24,11 +24,11 @@ export async function k3sWarnings(
     ...(await movedFileWarnings('k3s', paths.config)),
     ...(await expiryWarnings(role, paths, certificate)),
     ...(mirrors === null ? [] : [mirrors]),
-    ...(version === null || role === 'agent' ? [] : shortcomings(settings.registry, version)),
+    ...(version === null || role === 'agent' ? [] : versionWarnings(settings.registry, version)),
   ]
 }
 
-function shortcomings(isRegistryWanted: boolean, version: string): HostProblem[] {
+function versionWarnings(isRegistryWanted: boolean, version: string): HostProblem[] {
   const rotation = releasesWith('token-rotation', version)
   const registry = isRegistryWanted ? releasesWith('registry', version) : null
   if (registry !== null) {

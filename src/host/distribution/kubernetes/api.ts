@@ -119,21 +119,21 @@ export const secretPath = (namespace: string, name = ''): string =>
 export const nodePath = (name: string): string => `/api/v1/nodes/${encodeURIComponent(name)}`
 
 /** The size limit for a response. For comparison, 1,000 Nodes with their image lists take 20 MB. */
-const ANSWER_MAX_BYTES = 32 * 1024 * 1024
+const RESPONSE_MAX_BYTES = 32 * 1024 * 1024
 
 async function exchange(
-  asked: Pick<HttpsRequest, 'agent' | 'method' | 'url' | 'body' | 'user'>,
+  request: Pick<HttpsRequest, 'agent' | 'method' | 'url' | 'body' | 'user'>,
 ): Promise<HttpsResponse> {
   const headers = {
     accept: 'application/json',
-    ...(asked.body === null
+    ...(request.body === null
       ? {}
       : {
-          'content-type': asked.method === 'PATCH' ? 'application/merge-patch+json' : 'application/json',
+          'content-type': request.method === 'PATCH' ? 'application/merge-patch+json' : 'application/json',
         }),
   }
   try {
-    return await sendRequest({ ...asked, headers, timeoutMs: REQUEST_MS, bytesMax: ANSWER_MAX_BYTES })
+    return await sendRequest({ ...request, headers, timeoutMs: REQUEST_MS, bytesMax: RESPONSE_MAX_BYTES })
   } catch (cause) {
     const message = errorText(cause)
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', message, null, { cause })
@@ -141,7 +141,7 @@ async function exchange(
 }
 
 /** The idle timeout of a watch. After a network failure, a half-open connection looks like a watch without events. */
-const WATCH_SILENCE_MS = 30_000
+const WATCH_IDLE_MS = 30_000
 
 /** Parses a watch event. An ERROR event, such as for an expired resourceVersion, fails to parse and ends the watch. */
 const watchEventSchema = z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: z.unknown() })
@@ -151,7 +151,7 @@ async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGene
   const outgoing = get(url, {
     agent,
     signal,
-    timeout: WATCH_SILENCE_MS,
+    timeout: WATCH_IDLE_MS,
     headers: { accept: 'application/json' },
   })
   outgoing.on('timeout', () => outgoing.destroy()).on('error', () => undefined)
@@ -170,7 +170,7 @@ async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
   let size = 0
   for await (const chunk of chunks) {
     size += chunk.length
-    if (size > ANSWER_MAX_BYTES) throw new Error('the answer is too long')
+    if (size > RESPONSE_MAX_BYTES) throw new Error('the answer is too long')
     yield chunk
   }
 }

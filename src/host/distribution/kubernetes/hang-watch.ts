@@ -10,7 +10,7 @@ export const HUNG_MS = 3 * 60_000
 export class HangWatch {
   /** Whether the API has been ready since the last start. A slow start is not a hang, and a restart would not help. */
   #hasWorked = false
-  #silentSince: number | null = null
+  #unresponsiveSince: number | null = null
 
   /** Resets the detector after the process has exited. */
   forget(): void {
@@ -19,8 +19,8 @@ export class HangWatch {
 
   isHung({ clusterId, memberState, apiReady }: ClusterObservation, now: number): boolean {
     this.#hasWorked ||= apiReady
-    const isSilent = this.#hasWorked && clusterId === null && memberState === 'unknown'
-    this.#silentSince = isSilent ? (this.#silentSince ?? now) : null
-    return this.#silentSince !== null && now - this.#silentSince >= HUNG_MS
+    const isUnresponsive = this.#hasWorked && clusterId === null && memberState === 'unknown'
+    this.#unresponsiveSince = isUnresponsive ? (this.#unresponsiveSince ?? now) : null
+    return this.#unresponsiveSince !== null && now - this.#unresponsiveSince >= HUNG_MS
   }
 }

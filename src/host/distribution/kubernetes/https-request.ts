@@ -17,8 +17,8 @@ export interface HttpsResponse {
   readonly text: string
 }
 
-export function sendRequest(asked: HttpsRequest): Promise<HttpsResponse> {
-  const { agent, method, url, headers = {}, user, body, timeoutMs, bytesMax } = asked
+export function sendRequest(options: HttpsRequest): Promise<HttpsResponse> {
+  const { agent, method, url, headers = {}, user, body, timeoutMs, bytesMax } = options
   return new Promise((resolve, reject) => {
     const auth = user === undefined ? {} : { auth: `${user.user}:${user.password}` }
     const outgoing = request(url, { agent, method, headers, ...auth }, (incoming) => {

@@ -20,7 +20,7 @@ import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
 import { FAILURES_SHOWN } from '../timing.ts'
 import { checkClock } from './certificates/expiry.ts'
-import { VoidCertificateWatch } from './certificates/void-watch.ts'
+import { InvalidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
 import { HangWatch } from './hang-watch.ts'
 import { kubeconfig } from './kubeconfig.ts'
@@ -31,7 +31,7 @@ import { localDrainer } from './nodes/drain.ts'
 import { type KubernetesPaths, PATH } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
 import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-cut/unfinished-bootstrap.ts'
-import { addressMissing, isHalfFounded, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
+import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
@@ -100,7 +100,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #target: ServerToJoin
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
-  readonly #certificates: VoidCertificateWatch
+  readonly #certificates: InvalidCertificateWatch
   readonly #hang = new HangWatch()
   readonly #shared: SharedFiles
   readonly #checksums = new ChecksumCache()
@@ -118,7 +118,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** When the node was last ready since its last start. An adopted process is assumed to have been ready until now. */
   #readyAt = performance.now()
   /** The SHA-256 of the binary that this server offers to other machines, although the settings do not list it. */
-  #given: string | null = null
+  #offeredSha256: string | null = null
   readonly #fallback: FallbackGuard
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
@@ -130,7 +130,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#paths = paths
     this.kind = paths.program.kind
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
-    this.#certificates = new VoidCertificateWatch(paths.data)
+    this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
@@ -180,8 +180,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return settings.external
   }
 
-  isHalfFounded(order: KubernetesOrder): boolean {
-    return isHalfFounded(order, this.service.failure)
+  isBootstrapBroken(order: KubernetesOrder): boolean {
+    return isBootstrapBroken(order, this.service.failure)
   }
 
   isUnfinished({ action }: KubernetesOrder): boolean {
@@ -341,7 +341,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
     if (!isAgent && this.#hang.isHung(observed, performance.now()))
       return 'it hangs: neither its API nor its datastore has answered for minutes'
-    if (wanted.program !== null) await this.#follow(order, wanted, wanted.program)
+    if (wanted.program !== null) await this.#updateFiles(order, wanted, wanted.program)
     if (!this.#isRenewed && (isAgent || isHealthy(order, observed))) {
       this.#isRenewed = isAgent || (await this.#distro.renewToken(order))
       if (!this.#isRenewed) return 'it restarts with its new token'
@@ -393,7 +393,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
     await this.#shared.offer(this.#distro.sharedFiles(order))
     if (this.isReady(order, observed)) await runHooks('after', this.#options.hooks, order, this.#paths.state)
-    if (order.role === 'server' && observed.apiReady) await this.#serve(order, observed, program)
+    if (order.role === 'server' && observed.apiReady) await this.#maintainCluster(order, observed, program)
     return order.evict.length > 0 || order.gone.length > 0
   }
 
@@ -482,7 +482,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     // Do not offer a binary that was replaced after its version was checked.
     if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity)
       return null
-    this.#given = sha256
+    this.#offeredSha256 = sha256
     await this.#shared.offer([{ sha256, path: program.path }])
     return { version: program.version, sha256 }
   }
@@ -516,7 +516,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   #kept(order: KubernetesOrder): string[] {
     const shared = this.#distro.sharedFiles(order).map(({ sha256 }) => sha256)
-    const given = this.#given === null ? [] : [this.#given]
+    const given = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
     const named = keptArtefacts([order.settings, order.prepare.settings], readStarted(this.#paths.state))
     return [...named, ...shared, ...given, ...(this.#supply?.kept(order) ?? [])]
   }
@@ -533,7 +533,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
-  async #follow(order: KubernetesOrder, wanted: DesiredStart, program: InstalledProgram): Promise<void> {
+  async #updateFiles(order: KubernetesOrder, wanted: DesiredStart, program: InstalledProgram): Promise<void> {
     await this.#writeFiles(order, wanted)
     const last = readStarted(this.#paths.state)
     if (last === null || last.revision === order.revision || last.k3s !== program.version) return
@@ -560,7 +560,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return { ...this.#distro.launch(order, { ...wanted, isNew: false }), binary, extra: [] }
   }
 
-  async #serve(
+  async #maintainCluster(
     order: KubernetesOrder,
     observed: ClusterObservation,
     program: InstalledProgram | null,

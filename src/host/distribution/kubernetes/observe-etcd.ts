@@ -36,7 +36,7 @@ export async function observeEtcd(
 }
 
 /** Returns null on any API error, including timeouts. */
-export async function nullIfRefused<T>(call: Promise<T>): Promise<T | null> {
+export async function nullOnApiError<T>(call: Promise<T>): Promise<T | null> {
   try {
     return await call
   } catch (error) {

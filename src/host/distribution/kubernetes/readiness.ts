@@ -56,10 +56,10 @@ function whyNotReady(
     const port = `agents must reach TCP port ${API_PORT} there`
     return [{ ...serverUnreachable(kind, addresses, port), severity: 'warning' }]
   }
-  return [notReady(kind, order.self.name, whatLacks(order, observed))]
+  return [notReady(kind, order.self.name, notReadyReason(order, observed))]
 }
 
-function whatLacks(order: KubernetesOrder, observed: ClusterObservation): string {
+function notReadyReason(order: KubernetesOrder, observed: ClusterObservation): string {
   const { self } = observed
   if (order.role === 'agent')
     return self === null ? 'the cluster has no Node for this machine yet' : 'its Node is not ready'

@@ -39,7 +39,7 @@ export const shortApps = (
 ): Promise<Lacking> => withOwnApi(own, (api) => lackingIn(api, readVolumes)).catch(() => ({ short: null }))
 
 export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
-  const [apps, volumes] = await Promise.all([shortAppsIn(api), readVolumes(api)])
+  const [apps, volumes] = await Promise.all([degradedAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
   // List failed replicas separately, because a volume that wants three replicas on two machines is always degraded.
   const short = degraded.flatMap(({ claim, failed }) =>
@@ -51,7 +51,7 @@ export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolume
   return { short: [...apps, ...short], rebuilding }
 }
 
-export async function shortAppsIn(api: Requests): Promise<string[]> {
+export async function degradedAppsIn(api: Requests): Promise<string[]> {
   const lists = await Promise.all(
     ['deployments', 'statefulsets', 'daemonsets'].map((plural) =>
       listObjects(api, `/apis/apps/v1/${plural}`, workloadSchema),

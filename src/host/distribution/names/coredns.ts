@@ -23,9 +23,9 @@ export interface PodNamesOptions extends LocalControlPlane {
 }
 
 /** How often to check for changed names. The kubelet and CoreDNS need another minute to pick up a change anyway. */
-const LOOK_MS = 10_000
+const POLL_MS = 10_000
 /** How often unchanged names are reapplied, in case another program has rewritten the Corefile. */
-const AGAIN_MS = 60_000
+const REAPPLY_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
   let written: readonly MeshName[] | null = null
@@ -37,19 +37,19 @@ export function startPodNames(options: PodNamesOptions): { stop(): Promise<void>
       const names = options.names()
       const isDue = names !== written || performance.now() >= again
       if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options))
-        return LOOK_MS
-      const problem = await withOwnApi(options, (api) => tell(api, options, names)).catch(errorText)
+        return POLL_MS
+      const problem = await withOwnApi(options, (api) => syncNames(api, options, names)).catch(errorText)
       if (problem !== null && problem !== last) options.log('warn', 'names.pods', { message: problem })
       last = problem ?? ''
       written = names
-      again = performance.now() + AGAIN_MS
-      return LOOK_MS
+      again = performance.now() + REAPPLY_MS
+      return POLL_MS
     },
   })
   return { stop: () => loop.stop() }
 }
 
-async function tell(
+async function syncNames(
   api: KubernetesApi,
   options: PodNamesOptions,
   names: readonly MeshName[],
@@ -57,9 +57,9 @@ async function tell(
   const { self, nodes } = options.status()
   if (options.isOn) return await updateCoreDns(api, names, self.name)
   const others = nodes.filter(({ id, role }) => role === 'server' && id !== self.id).map(({ name }) => name)
-  const mayTake = (writer: string): boolean =>
+  const mayRemove = (writer: string): boolean =>
     writer === self.name || (leadsControlPlane(options) && !others.includes(writer))
-  await clearCoreDns(api, mayTake)
+  await clearCoreDns(api, mayRemove)
   return null
 }
 
@@ -102,10 +102,13 @@ export async function updateCoreDns(
     : null
 }
 
-export async function clearCoreDns(api: KubernetesApi, mayTake: (writer: string) => boolean): Promise<void> {
+export async function clearCoreDns(
+  api: KubernetesApi,
+  mayRemove: (writer: string) => boolean,
+): Promise<void> {
   const texts = [(await read(api, 'coredns'))?.data.Corefile, (await read(api, CUSTOM))?.data[KEY]]
   const writers = texts.flatMap((text) => writerIn(text ?? '') ?? [])
-  if (writers.length > 0 && writers.every(mayTake)) await updateCoreDns(api, [], '')
+  if (writers.length > 0 && writers.every(mayRemove)) await updateCoreDns(api, [], '')
 }
 
 const read = (api: KubernetesApi, name: string): Promise<ConfigMap | null> =>

@@ -6,7 +6,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
 
-const LOOK_MS = 60_000
+const POLL_MS = 60_000
 
 interface MachineNamesOptions {
   readonly path?: string
@@ -50,7 +50,7 @@ export function startMachineNames({
     isCoalesced: true,
     async reconcile() {
       if (wanted !== null) await settle(wanted)
-      return LOOK_MS
+      return POLL_MS
     },
   })
   return {

@@ -38,7 +38,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   readData(): DataState
   isExternal?(order: Order): boolean
   /** Whether an interrupted bootstrap left data from which k3s or k0s cannot start. */
-  isHalfFounded?(order: Order): boolean
+  isBootstrapBroken?(order: Order): boolean
   /** Whether the data comes from a first start that never completed, so that nothing depends on it. */
   isUnfinished?(order: Order): boolean
   /** Whether etcd has removed this member, in cases that the exit reason does not reveal. */

@@ -27,22 +27,22 @@ export interface OwnedData {
 type Order = ServerAndPeers &
   Pick<Extract<DistributionOrder, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
 
-/** Throws on foreign or missing data, and moves obsolete data aside. `isHalfMade` marks an interrupted first start. */
+/** Throws on foreign or missing data, and moves obsolete data aside. `isIncomplete` marks an interrupted first start. */
 export async function ensureOwnData(
   data: OwnedData,
   order: Order,
   isMember = true,
-  isHalfMade = false,
+  isIncomplete = false,
 ): Promise<void> {
   const { action, genesis, epoch } = order
   const wanted: Marker = { genesis, epoch }
   const { isPresent, marker } = data.read()
   const isOurs = isMember && sameDatastore(marker, wanted)
   // The plan has abandoned this data if it has moved to a later epoch, or has demoted this server to an agent.
-  const isGivenUp = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isHalfMade)
-  if (isPresent && !isOurs && !(isGivenUp && (!isMember || action !== 'run'))) {
+  const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
+  if (isPresent && !isOurs && !(isAbandoned && (!isMember || action !== 'run'))) {
     await data.end('its data belongs to another datastore')
-    if (await data.undoRestore()) return ensureOwnData(data, order, isMember, isHalfMade)
+    if (await data.undoRestore()) return ensureOwnData(data, order, isMember, isIncomplete)
     throw data.explainForeign() ?? foreignData(data.path, marker, wanted)
   }
   const wasRemoved = isMember && data.wasRemoved()
@@ -51,7 +51,7 @@ export async function ensureOwnData(
     await data.end('the datastore has removed its member')
     throw memberRemoved(data.path)
   }
-  if (isPresent && (isGivenUp || wasRemoved)) await data.setAside(marker?.epoch ?? epoch)
+  if (isPresent && (isAbandoned || wasRemoved)) await data.setAside(marker?.epoch ?? epoch)
   if (!isMember) return
   const { hasLog, marker: found } = data.read()
   if (action === 'run' && !hasLog) throw noData(data.path, order)

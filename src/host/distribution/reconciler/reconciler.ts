@@ -23,7 +23,13 @@ import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/pro
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
-import { anewAfterMs, POLL_BLOCKED_MS, POLL_EVICT_MS, POLL_HEALTHY_MS, POLL_IDLE_MS } from '../timing.ts'
+import {
+  bootstrapBackoffMs,
+  POLL_BLOCKED_MS,
+  POLL_EVICT_MS,
+  POLL_HEALTHY_MS,
+  POLL_IDLE_MS,
+} from '../timing.ts'
 import type { DatastoreBackend, MemberOrder, ReconcilerHandle } from './backend.ts'
 import { ensureOwnData } from './data-ownership.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from './observation.ts'
@@ -48,7 +54,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
   /** How often this daemon has restarted a failed bootstrap, and the earliest time for the next attempt. */
-  #anew = { times: 0, notBefore: 0 }
+  #bootstrapRetries = { times: 0, notBefore: 0 }
 
   constructor(
     options: ReconcilerOptions,
@@ -166,7 +172,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   #settleData(order: Order): Promise<void> {
     const backend = this.#backend
     const { service } = backend
-    const isHalfFounded = this.#isHalfFounded(order)
+    const isBootstrapBroken = this.#isBootstrapBroken(order)
     const data = {
       ...backend.data,
       read: () => {
@@ -185,21 +191,25 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
         this.#loop.throwIfSuperseded(order)
         const path = await backend.setAside(epoch)
         service.forgetFailures()
-        if (isHalfFounded) {
-          const { times } = this.#anew
-          this.#anew = { times: times + 1, notBefore: performance.now() + anewAfterMs(times) }
+        if (isBootstrapBroken) {
+          const { times } = this.#bootstrapRetries
+          this.#bootstrapRetries = {
+            times: times + 1,
+            notBefore: performance.now() + bootstrapBackoffMs(times),
+          }
         }
         this.#note('datastore.moved-aside', { path })
       },
       explainForeign: () => backend.explainForeign?.() ?? null,
       throwIfSuperseded: () => this.#loop.throwIfSuperseded(order),
     }
-    return ensureOwnData(data, order, isMember(order), isHalfFounded)
+    return ensureOwnData(data, order, isMember(order), isBootstrapBroken)
   }
 
-  #isHalfFounded(order: Order): boolean {
+  #isBootstrapBroken(order: Order): boolean {
     const backend = this.#backend
-    if (backend.isHalfFounded?.(order) === true) return performance.now() >= this.#anew.notBefore
+    if (backend.isBootstrapBroken?.(order) === true)
+      return performance.now() >= this.#bootstrapRetries.notBefore
     // Move aside only what a previous daemon left. Otherwise a crash loop during bootstrap would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true

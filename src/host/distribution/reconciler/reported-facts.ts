@@ -9,14 +9,14 @@ import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
 
 type Facts = Omit<DistributionFacts, 'problems'>
-type Resting = Pick<DatastoreBackend<MemberOrder, unknown>, 'readData' | 'recorded'>
-type Telling<Order extends MemberOrder> = Resting &
+type DiskReader = Pick<DatastoreBackend<MemberOrder, unknown>, 'readData' | 'recorded'>
+type StateReporter<Order extends MemberOrder> = DiskReader &
   Pick<
     DatastoreBackend<Order, unknown>,
     'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'
   >
 
-export function factsFromDisk(backend: Resting): Facts {
+export function factsFromDisk(backend: DiskReader): Facts {
   const { isPresent, hasLog, marker } = backend.readData()
   return {
     version: null,
@@ -40,7 +40,7 @@ export function factsFromDisk(backend: Resting): Facts {
 }
 
 export function factsOf<Order extends MemberOrder>(
-  backend: Telling<Order>,
+  backend: StateReporter<Order>,
   order: Order | null,
   observed: ClusterObservation,
   found: readonly HostProblem[],

@@ -1,32 +1,32 @@
 /** Delays reporting some problems until they have persisted, because most startup problems resolve on their own. */
 import type { HostProblem, ProblemCode, ProblemRow } from '../../../core/base/problem.ts'
-import { ANSWER_PATIENCE_MS, LEADER_PATIENCE_MS, PATIENCE_MS } from '../timing.ts'
+import { NO_LEADER_GRACE_MS, NO_RESPONSE_GRACE_MS, PATIENCE_MS } from '../timing.ts'
 
-const OF_KUBERNETES: Readonly<Partial<Record<ProblemRow, number>>> = {
+const KUBERNETES_DELAYS: Readonly<Partial<Record<ProblemRow, number>>> = {
   'KIND.interface-missing': PATIENCE_MS,
   'KIND.no-server': PATIENCE_MS,
   'KIND.no-agent-secret': PATIENCE_MS,
   'KIND.no-authority': PATIENCE_MS,
   'KIND.server-unreachable': PATIENCE_MS,
-  'KIND.learner-waits': LEADER_PATIENCE_MS,
-  'KIND.not-ready': ANSWER_PATIENCE_MS,
+  'KIND.learner-waits': NO_LEADER_GRACE_MS,
+  'KIND.not-ready': NO_RESPONSE_GRACE_MS,
 }
 
 /** How long each problem code must persist before it is reported. Other problems are reported immediately. */
-const PATIENCE: Readonly<Partial<Record<ProblemCode, number>>> = {
+const REPORT_DELAYS: Readonly<Partial<Record<ProblemCode, number>>> = {
   'datastore.address-missing': PATIENCE_MS,
   'datastore.no-member-reachable': PATIENCE_MS,
-  'datastore.change-refused': LEADER_PATIENCE_MS,
-  'datastore.no-quorum': LEADER_PATIENCE_MS,
-  'datastore.not-answering': ANSWER_PATIENCE_MS,
+  'datastore.change-refused': NO_LEADER_GRACE_MS,
+  'datastore.no-quorum': NO_LEADER_GRACE_MS,
+  'datastore.not-answering': NO_RESPONSE_GRACE_MS,
   ...Object.fromEntries(
     ['k3s', 'k0s'].flatMap((kind) =>
-      Object.entries(OF_KUBERNETES).map(([row, ms]) => [row.replace('KIND', kind), ms]),
+      Object.entries(KUBERNETES_DELAYS).map(([row, ms]) => [row.replace('KIND', kind), ms]),
     ),
   ),
 }
 
-export const isTransient = ({ code }: HostProblem): boolean => code in PATIENCE
+export const isTransient = ({ code }: HostProblem): boolean => code in REPORT_DELAYS
 
 export class TransientProblems {
   /** When each problem code first appeared, in monotonic milliseconds. */
@@ -35,6 +35,6 @@ export class TransientProblems {
   of(problems: readonly HostProblem[]): HostProblem[] {
     const now = performance.now()
     this.#since = new Map(problems.map(({ code }) => [code, this.#since.get(code) ?? now]))
-    return problems.filter(({ code }) => now - (this.#since.get(code) ?? now) >= (PATIENCE[code] ?? 0))
+    return problems.filter(({ code }) => now - (this.#since.get(code) ?? now) >= (REPORT_DELAYS[code] ?? 0))
   }
 }

@@ -71,7 +71,7 @@ export const CONNECTION_REFUSED = /(?<!127\.0\.0\.1:\d{1,5}: (?:connect: )?)conn
 /** Finds the exit cause in a log. `causes` is in priority order, as a symptom may come before or after its cause. */
 export function findExitReason(causes: CausePatterns, output: string): ExitReason {
   const lines = output.split('\n').flatMap((line) => parseLine(line) ?? [])
-  const grave = lines.filter(({ isGrave }) => isGrave)
+  const errors = lines.filter(({ isError }) => isError)
   // Search the whole output for a member removal, because minutes of retries may follow that line.
   const isLast = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
   for (const [pattern, cause] of causes.filter(isLast)) {
@@ -79,13 +79,13 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
     if (found !== undefined) return { cause, text: shortened(found.text) }
   }
   // Try error lines first, because info and warning lines may only repeat errors of other machines.
-  for (const group of [grave, lines.slice(-LINES_READ)]) {
+  for (const group of [errors, lines.slice(-LINES_READ)]) {
     for (const [pattern, cause] of causes) {
       const found = group.findLast(({ text }) => pattern.test(text))
       if (found !== undefined) return { cause, text: shortened(found.text) }
     }
   }
-  const last = grave.at(-1) ?? lines.at(-1)
+  const last = errors.at(-1) ?? lines.at(-1)
   return { cause: 'other', text: shortened(last?.text ?? 'nothing') }
 }
 
@@ -105,7 +105,7 @@ export function reasonWhileRunning(
 
 interface Line {
   readonly text: string
-  readonly isGrave: boolean
+  readonly isError: boolean
 }
 
 const zapSchema = z.object({ level: z.string(), msg: z.string(), error: z.string().optional() })
@@ -121,19 +121,19 @@ function parseLine(line: string): Line | null {
   if (logrus !== null) {
     const [, level = '', message = '', error] = logrus
     const combined = error === undefined ? unquoted(message) : `${unquoted(message)}: ${unquoted(error)}`
-    return { text: combined, isGrave: /^(error|fatal|panic)$/.test(level) }
+    return { text: combined, isError: /^(error|fatal|panic)$/.test(level) }
   }
   if (text.startsWith('{')) {
     const zap = parseZap(text)
     if (zap === null) return null
     const combined = zap.error === undefined ? zap.msg : `${zap.msg}: ${zap.error}`
-    return { text: combined, isGrave: /^(error|dpanic|panic|fatal)$/.test(zap.level) }
+    return { text: combined, isError: /^(error|dpanic|panic|fatal)$/.test(zap.level) }
   }
   const klog = /^([IWEF])\d{4} [\d:.]+\s+\d+ \S+\] (.*)$/.exec(text)
-  if (klog !== null) return { text: klog[2] ?? '', isGrave: klog[1] === 'F' }
+  if (klog !== null) return { text: klog[2] ?? '', isError: klog[1] === 'F' }
   // Skip stack traces, and the usage text that follows an unknown flag.
   if (/^(goroutine |\S+\.go:\d+|--?\w|\S+\(.*\)$)/.test(text)) return null
-  return { text, isGrave: /^(panic: |fatal error: |Incorrect Usage|error: |Error: )/.test(text) }
+  return { text, isError: /^(panic: |fatal error: |Incorrect Usage|error: |Error: )/.test(text) }
 }
 
 function parseZap(text: string): z.infer<typeof zapSchema> | null {

@@ -6,7 +6,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { moveForeignAside, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import type { NodeRole } from '../kubernetes/paths.ts'
-import { setUpBefore } from '../kubernetes/problems/kubernetes-problems.ts'
+import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
 import { fileHeader, type ProgramInfo } from '../kubernetes/program/program-info.ts'
 import { reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
@@ -145,7 +145,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       for (const each of ROLES) {
         const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
         if (isForeign && (await manager.status(each)).pid !== null)
-          throw setUpBefore(program.kind, [program.services[each]], null)
+          throw existingInstallation(program.kind, [program.services[each]], null)
       }
       const other = launch.role === 'server' ? 'agent' : 'server'
       if (await isOurUnit(other)) {

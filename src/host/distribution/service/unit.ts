@@ -32,18 +32,18 @@ export const startPath = (run: string): string => join(run, 'start.env')
 export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.toUpperCase()}_START`
 
 /** A drop-in that overrides any other ExecStart. */
-export const systemdCommand = (place: UnitSettings): string =>
-  `${fileHeader(place.program)}\n[Service]\nExecStart=\n${execStart(place)}\n`
+export const systemdCommand = (settings: UnitSettings): string =>
+  `${fileHeader(settings.program)}\n[Service]\nExecStart=\n${execStart(settings)}\n`
 
 /** Directories that systemd may execute from under SELinux. Binaries elsewhere, as in /var, are run through `env`. */
-const FOR_PROGRAMS = /^\/(?:usr|opt|s?bin)\//
+const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
 const execStart = ({ program, binary, args }: UnitSettings): string => {
-  const command = [...(FOR_PROGRAMS.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
+  const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
   return `ExecStart=${command.map(systemdWord).join(' ')} $${startVariable(program)}`
 }
 
-export function systemdUnit(place: UnitSettings): string {
-  const { program, role, environmentFile, run } = place
+export function systemdUnit(settings: UnitSettings): string {
+  const { program, role, environmentFile, run } = settings
   const other = role === 'server' ? 'agent' : 'server'
   return `${fileHeader(program)}
 [Unit]
@@ -69,15 +69,15 @@ RestartSec=5s
 ExecStartPre=/bin/sh -c 'until [ -e ${permitPath(run)} ]; do sleep 1; done'
 ExecStartPre=-/sbin/modprobe br_netfilter
 ExecStartPre=-/sbin/modprobe overlay
-${execStart(place)}
+${execStart(settings)}
 
 [Install]
 WantedBy=multi-user.target
 `
 }
 
-export function openrcScript(place: UnitSettings): string {
-  const { program, role, binary, args, environmentFile, run, log } = place
+export function openrcScript(settings: UnitSettings): string {
+  const { program, role, binary, args, environmentFile, run, log } = settings
   return `#!/sbin/openrc-run
 ${fileHeader(program)}
 description="${program.description} (${role}), managed by muster"

@@ -6,7 +6,7 @@ import { EtcdLab, type EtcdLabMember } from './etcd-lab.ts'
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   ...(await original<object>()),
   PATIENCE_MS: 500,
-  LEADER_PATIENCE_MS: 4_000,
+  NO_LEADER_GRACE_MS: 4_000,
   EVICT_AFTER_MS: 2_000,
   END_GRACE_MS: 2_000,
   POLL_HEALTHY_MS: 1_000,

@@ -11,7 +11,7 @@ import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { k3sWarnings } from '../../../../src/host/distribution/k3s/warnings.ts'
 import { OutputErrors } from '../../../../src/host/distribution/kubernetes/problems/output-errors.ts'
 import { imagePath } from '../../../../src/host/distribution/kubernetes/program/images.ts'
-import { COMPLAINT_PATIENCE_MS } from '../../../../src/host/distribution/timing.ts'
+import { LOG_SCAN_DELAY_MS } from '../../../../src/host/distribution/timing.ts'
 import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const OLD = 'v1.21.3+k3s1'
@@ -135,7 +135,7 @@ describe('a k3s that runs and is refused', () => {
   it('is explained after a while, until it is well or started anew', async () => {
     const errors = new OutputErrors()
     expect(await errors.read(saying(REFUSED), 1_000)).toBeNull()
-    const later = 1_000 + COMPLAINT_PATIENCE_MS
+    const later = 1_000 + LOG_SCAN_DELAY_MS
     expect(await errors.read(saying(REFUSED), later)).toMatchObject({ cause: 'token-refused' })
     errors.forget()
     expect(await errors.read(saying(REFUSED), later + 1)).toBeNull()
@@ -145,6 +145,6 @@ describe('a k3s that runs and is refused', () => {
     const errors = new OutputErrors()
     const waits = saying('time="x" level=info msg="dial tcp 10.86.0.1:6443: connect: connection refused"')
     await errors.read(waits, 0)
-    expect(await errors.read(waits, COMPLAINT_PATIENCE_MS)).toBeNull()
+    expect(await errors.read(waits, LOG_SCAN_DELAY_MS)).toBeNull()
   })
 })

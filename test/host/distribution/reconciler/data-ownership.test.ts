@@ -23,7 +23,7 @@ let disks = 0
 async function meets(
   action: 'initialise' | 'join' | 'run',
   found: { genesis?: Marker['genesis']; epoch?: number; isPresent?: boolean } | null,
-  { isMember = true, isHalfFounded = false, wasRemoved = false, isHalfRestored = false } = {},
+  { isMember = true, isBootstrapBroken = false, wasRemoved = false, isHalfRestored = false } = {},
 ): Promise<string[]> {
   const markerPath = join(directory, `${disks++}`, 'marker.json')
   if (found !== null) await writeMarker(markerPath, { genesis: OURS, epoch: 2, ...found })
@@ -50,7 +50,7 @@ async function meets(
     throwIfSuperseded: () => undefined,
   }
   try {
-    await ensureOwnData(data, { action, genesis: OURS, epoch: 2, ...COMPANY }, isMember, isHalfFounded)
+    await ensureOwnData(data, { action, genesis: OURS, epoch: 2, ...COMPANY }, isMember, isBootstrapBroken)
     return [...done, `epoch ${readMarker(markerPath)?.epoch ?? 'none'}`]
   } catch (error) {
     return [...done, (error as { problem: { code: string } }).problem.code]
@@ -84,7 +84,7 @@ it('an earlier epoch is moved aside for a new beginning, and never for a member 
 
 it('a founding that was cut off begins anew', async () => {
   expect(await meets('initialise', {})).toEqual(['epoch 2'])
-  expect(await meets('initialise', {}, { isHalfFounded: true })).toEqual(['aside', 'epoch 2'])
+  expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
 it('a disk without data gets a marker before a start, and makes no member that shall go on', async () => {

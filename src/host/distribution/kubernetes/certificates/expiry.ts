@@ -7,12 +7,12 @@ import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths, NodeRole } from '../paths.ts'
-import { certificatesEnd } from '../problems/warnings.ts'
+import { certificatesExpiring } from '../problems/warnings.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
 /** How long before expiry muster warns. k3s renews certificates only in their last 120 days (older releases: 90). */
-const WARNED_MS = 60 * DAY_MS
+const WARN_BEFORE_MS = 60 * DAY_MS
 
 /** The earliest plausible time. Without an RTC, a machine boots in 1970 or 2000; systemd's build date is later. */
 const EARLIEST = Date.UTC(2022, 0, 1)
@@ -45,8 +45,8 @@ export async function readCertificate(
 }
 
 /** Whether the certificate is expired or not yet valid. Returns false if it cannot be parsed, as during a write. */
-export function isVoid(pem: string, now: number): boolean {
-  const end = endOf(pem)
+export function isOutsideValidity(pem: string, now: number): boolean {
+  const end = expiryOf(pem)
   return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > HOUR_MS)
 }
 
@@ -57,17 +57,17 @@ export async function expiryWarnings(
   path: string,
   now = Date.now(),
 ): Promise<HostProblem[]> {
-  const end = endOf((await readIfExists(path)) ?? '')
-  if (end === null || end - now > WARNED_MS) return []
-  return [certificatesEnd(program.kind, program.services[role], new Date(end), end <= now)]
+  const end = expiryOf((await readIfExists(path)) ?? '')
+  if (end === null || end - now > WARN_BEFORE_MS) return []
+  return [certificatesExpiring(program.kind, program.services[role], new Date(end), end <= now)]
 }
 
 export async function isExpired(path: string, now = Date.now()): Promise<boolean> {
-  const end = endOf((await readIfExists(path)) ?? '')
+  const end = expiryOf((await readIfExists(path)) ?? '')
   return end !== null && end <= now
 }
 
-function endOf(pem: string): number | null {
+function expiryOf(pem: string): number | null {
   try {
     return Date.parse(new X509Certificate(pem).validTo)
   } catch {

@@ -14,12 +14,12 @@ import { ownCommandLine } from '../../../base/own-command-line.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
 import type { ServiceManager } from '../../service/service.ts'
-import { isVoid, readCertificate } from './expiry.ts'
+import { isOutsideValidity, readCertificate } from './expiry.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
 /** How long before expiry the restart happens. Operators are warned earlier (expiry.ts), so they can pick a time. */
-const RENEWED_MS = 45 * DAY_MS
+const RENEW_BEFORE_MS = 45 * DAY_MS
 /** This close to expiry, a server restarts even if that interrupts the quorum, since expiry would stop all servers. */
 const URGENT_MS = 30 * DAY_MS
 
@@ -55,27 +55,29 @@ export class CertificateRenewal {
   }
 
   async look(now = Date.now()): Promise<void> {
-    const { manager, dataOf, log, run = carryOut } = this.#options
+    const { manager, dataOf, log, run = runRestart } = this.#options
     const order = this.#options.order()
     // Without a service manager there is no service to restart: k3s or k0s restarts together with muster.
     if (order === null || manager === 'own') return
     if ((order.kind !== 'k3s' && order.kind !== 'k0s') || order.action !== 'run') return
     const { kind, role } = order
     const pem = await readCertificate(dataOf(kind), kind, role)
-    if (pem === null || pem === this.#before || isVoid(pem, now)) return
+    if (pem === null || pem === this.#before || isOutsideValidity(pem, now)) return
     const { validTo } = new X509Certificate(pem)
     const restMs = Date.parse(validTo) - now
-    if (restMs > RENEWED_MS) return
+    if (restMs > RENEW_BEFORE_MS) return
     const service = PROGRAMS[kind].services[role]
     const restart =
       manager === 'systemd' ? ['systemctl', 'restart', service] : ['rc-service', service, 'restart']
     log('info', 'certificates.ending', { service, validTo })
-    const isDone = await run(role === 'agent' ? restart : this.#inTurn(restart, restMs <= URGENT_MS))
+    const isDone = await run(
+      role === 'agent' ? restart : this.#withDisruptionLock(restart, restMs <= URGENT_MS),
+    )
     if (isDone) this.#before = pem
     log(isDone ? 'info' : 'warn', `certificates.${isDone ? 'renewed' : 'not-renewed'}`, { service })
   }
 
-  #inTurn(command: readonly string[], isUrgent: boolean): string[] {
+  #withDisruptionLock(command: readonly string[], isUrgent: boolean): string[] {
     const options = [
       '--socket',
       this.#options.socketPath,
@@ -97,7 +99,7 @@ export class CertificateRenewal {
 }
 
 /** Runs the restart command. It survives the daemon's exit, so that the service is not left stopped. */
-async function carryOut([program = '', ...command]: readonly string[]): Promise<boolean> {
+async function runRestart([program = '', ...command]: readonly string[]): Promise<boolean> {
   const options = { reject: false, cleanup: false, stdio: 'ignore' } as const
   return (await execa(program, command, options)).exitCode === 0
 }

@@ -5,17 +5,17 @@
  * The restart does not take the disruption lock: no client can connect to the server, so it already counts as down.
  */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
-import { isVoid, readCertificate } from './expiry.ts'
+import { isOutsideValidity, readCertificate } from './expiry.ts'
 
 /** The minimum time between restarts. A server with a wrong clock issues invalid certificates at every agent start. */
 const PAUSE_MS = 10 * 60_000
 
 type Program = Pick<KubernetesOrder, 'kind' | 'role'>
 
-export class VoidCertificateWatch {
+export class InvalidCertificateWatch {
   readonly #data: string
   /** The certificate that was already invalid at the last start. Another restart would not help to renew it. */
-  #voidAtStart: string | null = null
+  #invalidAtStart: string | null = null
   #restartedAt = Number.NEGATIVE_INFINITY
 
   constructor(dataDirectory: string) {
@@ -23,19 +23,19 @@ export class VoidCertificateWatch {
   }
 
   async noteStart(program: Program, wallMs = Date.now()): Promise<void> {
-    this.#voidAtStart = await this.#void(program, wallMs)
+    this.#invalidAtStart = await this.#invalidCertificate(program, wallMs)
   }
 
   async mustRestart(program: Program, wallMs = Date.now(), now = performance.now()): Promise<boolean> {
-    const pem = await this.#void(program, wallMs)
-    if (pem === null) this.#voidAtStart = null
-    if (pem === this.#voidAtStart || now < this.#restartedAt + PAUSE_MS) return false
+    const pem = await this.#invalidCertificate(program, wallMs)
+    if (pem === null) this.#invalidAtStart = null
+    if (pem === this.#invalidAtStart || now < this.#restartedAt + PAUSE_MS) return false
     this.#restartedAt = now
     return true
   }
 
-  async #void({ kind, role }: Program, wallMs: number): Promise<string | null> {
+  async #invalidCertificate({ kind, role }: Program, wallMs: number): Promise<string | null> {
     const pem = await readCertificate(this.#data, kind, role)
-    return pem !== null && isVoid(pem, wallMs) ? pem : null
+    return pem !== null && isOutsideValidity(pem, wallMs) ? pem : null
   }
 }

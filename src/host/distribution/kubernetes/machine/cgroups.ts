@@ -17,7 +17,7 @@ import type { LastStart } from '../start/last-start.ts'
 
 const REFUSED_SINCE_MINOR = 35
 /** Matches the kubelet flag or configuration key that permits cgroup v1. */
-const TAKES_THEM_ALL_THE_SAME = /fail-?cgroupv1\W+false/i
+const ALLOWS_CGROUP_V1 = /fail-?cgroupv1\W+false/i
 
 export async function checkCgroups(
   order: KubernetesOrder,
@@ -31,15 +31,15 @@ export async function checkCgroups(
   if (from.minor >= REFUSED_SINCE_MINOR || to.minor < REFUSED_SINCE_MINOR) return
   const isOld = existsSync(groups) && !existsSync(join(groups, 'cgroup.controllers'))
   if (!isOld || !hasNode(order)) return
-  const kubeletSettings = [...order.settings[order.role].args, ...(await peoplesFiles(paths))]
-  if (kubeletSettings.some((text) => TAKES_THEM_ALL_THE_SAME.test(text))) return
+  const kubeletSettings = [...order.settings[order.role].args, ...(await readUserDropIns(paths))]
+  if (kubeletSettings.some((text) => ALLOWS_CGROUP_V1.test(text))) return
   throw new DatastoreError(
     noCgroups(to.kind, `${next?.version} does not support cgroup v1, which this machine uses`),
   )
 }
 
 /** Reads the user's drop-in files for k3s and the kubelet, in which cgroup v1 may be permitted. */
-async function peoplesFiles({ config, data }: KubernetesPaths): Promise<string[]> {
+async function readUserDropIns({ config, data }: KubernetesPaths): Promise<string[]> {
   const directories = [`${config}.d`, join(data, 'agent/etc/kubelet.conf.d')]
   const paths = directories.flatMap((directory) => namesIn(directory).map((name) => join(directory, name)))
   return (await Promise.all(paths.map(readIfExists))).filter((text) => text !== null)

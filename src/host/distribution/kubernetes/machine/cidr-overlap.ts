@@ -16,7 +16,7 @@ export function findCidrOverlap(
   ranges: Readonly<Record<CidrOverlap['flag'], readonly string[]>>,
   interfaces: readonly { readonly interface: string; readonly cidr: string }[],
   servers: readonly { readonly name: string; readonly address: string }[],
-  isFounded = false,
+  clusterExists = false,
 ): CidrOverlap | null {
   const taken = [
     ...interfaces.map(({ interface: name, cidr }) => ({ name, cidr })),
@@ -25,7 +25,7 @@ export function findCidrOverlap(
   for (const flag of ['cluster-cidr', 'service-cidr'] as const) {
     for (const range of ranges[flag]) {
       const found = taken.find(
-        ({ cidr }) => overlaps(range, cidr) && !(isFounded && prefixLength(cidr) < prefixLength(range)),
+        ({ cidr }) => overlaps(range, cidr) && !(clusterExists && prefixLength(cidr) < prefixLength(range)),
       )
       if (found !== undefined) return { flag, range, with: `${found.name} (${found.cidr})` }
     }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { DataState } from '../../marker.ts'
 import type { KubernetesPaths } from '../paths.ts'
-import { setUpBefore } from '../problems/kubernetes-problems.ts'
+import { existingInstallation } from '../problems/kubernetes-problems.ts'
 import { fileHeader, type ProgramInfo } from '../program/program-info.ts'
 
 export function findExistingCluster(
@@ -16,7 +16,7 @@ export function findExistingCluster(
   const hasData = isPresent && marker === null
   // Ignore a unit that came with the OS image but has never run.
   if (!hasData && (services.length === 0 || !existsSync(data))) return null
-  return setUpBefore(program.kind, services, hasData ? server : null)
+  return existingInstallation(program.kind, services, hasData ? server : null)
 }
 
 /** For systemd and OpenRC: the unit file, and the link that exists if the unit is enabled. */

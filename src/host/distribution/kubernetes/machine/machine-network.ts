@@ -29,7 +29,7 @@ export interface MachineNetwork {
  * advertised: it may belong to another host at those sites, whose traffic the nodes would capture.
  */
 export function readMachineNetwork(address: string, isAway = false): MachineNetwork {
-  const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), hasNoWire)
+  const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), isTunnelDevice)
   const outsideAddress = isAway && isPrivateIp(machine.lanAddress ?? '') ? null : machine.lanAddress
   return { ...machine, outsideAddress, mtu: machine.interface === null ? null : mtuOf(machine.interface) }
 }
@@ -49,7 +49,7 @@ export function machineNetworkOf(
       infos
         .filter((info) => info.family === 'IPv4' && !info.internal && !info.address.startsWith('169.254.'))
         // Sort /32 addresses last, because they may be kube-vip's floating address.
-        .sort((a, b) => Number(isAlone(a)) - Number(isAlone(b)))
+        .sort((a, b) => Number(hasHostPrefix(a)) - Number(hasHostPrefix(b)))
         .map((info) => ({ name, address: info.address })),
     )[0]
   return {
@@ -69,10 +69,10 @@ export function machineNetworkOf(
   }
 }
 
-const isAlone = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
+const hasHostPrefix = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
 
 /** Whether the interface has the type ARPHRD_NONE (linux/if_arp.h), as WireGuard and tun devices do. */
-const hasNoWire = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
+const isTunnelDevice = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
 
 function mtuOf(name: string): number | null {
   const text = interfaceAttribute(name, 'mtu')

@@ -24,21 +24,21 @@ export interface ClusterClients {
 const K3S_FINALIZERS = ['wrangler.cattle.io/managed-etcd-controller', 'wrangler.cattle.io/node']
 
 export class DepartedNodes {
-  readonly #patience: RemovalDelays
-  readonly #surplus = new OrphanedMembers()
+  readonly #delays: RemovalDelays
+  readonly #orphans = new OrphanedMembers()
   /** Node names whose related objects, such as the node password, have been deleted since the Node was last seen. */
   readonly #forgotten = new Set<string>()
   /** Deleted Nodes that wait for finalizers. */
-  readonly #leaving = new Map<string, { readonly since: number; readonly pushes: number }>()
+  readonly #leaving = new Map<string, { readonly since: number; readonly attempts: number }>()
 
-  constructor(patience: RemovalDelays) {
-    this.#patience = patience
+  constructor(delays: RemovalDelays) {
+    this.#delays = delays
   }
 
   async clear(
     order: KubernetesOrder,
     observed: ClusterObservation,
-    reach: ClusterClients,
+    clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
     // Use `members`, because the plan keeps a departing server in `servers` until its removal is complete.
@@ -52,15 +52,16 @@ export class DepartedNodes {
       if (node !== undefined) {
         this.#forgotten.delete(name)
         const hasMember = observed.members.some((member) => member.node === name)
-        if (await this.#deleteNode(node, hasMember, reach, now)) cleared.push({ event: 'node.deleted', name })
+        if (await this.#deleteNode(node, hasMember, clients, now))
+          cleared.push({ event: 'node.deleted', name })
       } else this.#leaving.delete(name)
       if (this.#forgotten.has(name)) continue
-      await reach.forget(name)
+      await clients.forget(name)
       this.#forgotten.add(name)
     }
-    if (reach.etcd === null) return cleared
+    if (clients.etcd === null) return cleared
     const plan = { known: [order.self, ...order.members], gone, evict: order.evict }
-    return [...cleared, ...(await this.#surplus.remove(observed, plan, this.#patience, reach.etcd, now))]
+    return [...cleared, ...(await this.#orphans.remove(observed, plan, this.#delays, clients.etcd, now))]
   }
 
   async #deleteNode(
@@ -70,16 +71,16 @@ export class DepartedNodes {
     now: number,
   ): Promise<boolean> {
     const wasThere = await api.deleteNode(name)
-    const { since, pushes } = this.#leaving.get(name) ?? { since: null, pushes: 0 }
+    const { since, attempts } = this.#leaving.get(name) ?? { since: null, attempts: 0 }
     if (since === null) {
-      this.#leaving.set(name, { since: now, pushes })
+      this.#leaving.set(name, { since: now, attempts })
       return wasThere
     }
-    if (!wasThere || now - since < this.#patience.removalMs) return false
-    this.#leaving.set(name, { since: now, pushes: pushes + 1 })
+    if (!wasThere || now - since < this.#delays.removalMs) return false
+    this.#leaving.set(name, { since: now, attempts: attempts + 1 })
     const others = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
     // Touch the Node: k3s runs finalizers only on a change event, which a newly elected controller may have missed.
-    if (pushes === 0)
+    if (attempts === 0)
       await api.patchNode(name, { metadata: { annotations: { 'muster.dev/left': `${now}` } } })
     // Remove stuck finalizers: k3s 1.21.3 was seen to stop running them after a leader change. The etcd member and the
     // node password are already gone, and a stale CoreDNS hosts entry is harmless.

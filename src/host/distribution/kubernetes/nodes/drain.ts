@@ -64,11 +64,11 @@ export function localDrainer(
   })
 }
 
-export function nodeDrainer(drained: DrainOptions): NodeDrainer {
-  const { connect, name, log } = drained
+export function nodeDrainer(options: DrainOptions): NodeDrainer {
+  const { connect, name, log } = options
 
   const withNode = async <T>(
-    act: (api: KubernetesApi, node: KubernetesNode) => Promise<T>,
+    use: (api: KubernetesApi, node: KubernetesNode) => Promise<T>,
   ): Promise<T | null> => {
     const own = name()
     if (own === null) return null
@@ -76,7 +76,7 @@ export function nodeDrainer(drained: DrainOptions): NodeDrainer {
     if (api === null) return null
     try {
       const node = await api.node(own)
-      return node === null ? null : await act(api, node)
+      return node === null ? null : await use(api, node)
     } finally {
       api.close()
     }
@@ -84,32 +84,34 @@ export function nodeDrainer(drained: DrainOptions): NodeDrainer {
 
   return {
     drain: async (signal) => {
-      const deadline = performance.now() + Math.max(drained.timeoutMs, REACH_MS)
-      const leaveBy = performance.now() + drained.timeoutMs
+      const deadline = performance.now() + Math.max(options.timeoutMs, REACH_MS)
+      const leaveBy = performance.now() + options.timeoutMs
       const refusals = new Map<string, string>()
-      let fault = ''
+      let lastError = ''
       for (;;) {
         signal.throwIfAborted()
         try {
           const left = await withNode(async (api, node) => {
             await cordon(api, node, log)
-            return drained.timeoutMs === 0 || drained.isAlone?.() ? [] : await ask(api, node.name, refusals)
+            return options.timeoutMs === 0 || options.isAlone?.()
+              ? []
+              : await evictAll(api, node.name, refusals)
           })
           if (left === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Node' })
             return false
           }
-          fault = ''
+          lastError = ''
           if (left.length === 0) return true
-          if (performance.now() >= leaveBy) throw stays(left, refusals, drained.timeoutMs)
+          if (performance.now() >= leaveBy) throw podsRemainError(left, refusals, options.timeoutMs)
           log('debug', 'drain.waiting', { pods: left.length })
         } catch (error) {
           if (!(error instanceof KubernetesApiError)) throw error
-          fault = error.message
+          lastError = error.message
         }
-        if (fault !== '' && performance.now() >= deadline) throw unreachable(fault)
+        if (lastError !== '' && performance.now() >= deadline) throw unreachable(lastError)
         await sleep(
-          drained.pauseMs ?? (refusals.size > 0 || fault !== '' ? REFUSED_MS : LEAVING_MS),
+          options.pauseMs ?? (refusals.size > 0 || lastError !== '' ? REFUSED_MS : LEAVING_MS),
           undefined,
           { signal },
         )
@@ -141,7 +143,11 @@ async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOption
   log('info', 'drain.cordoned', { node: node.name })
 }
 
-async function ask(api: KubernetesApi, node: string, refusals: Map<string, string>): Promise<readonly Pod[]> {
+async function evictAll(
+  api: KubernetesApi,
+  node: string,
+  refusals: Map<string, string>,
+): Promise<readonly Pod[]> {
   const left = (await api.pods(node)).filter(isDrainable)
   refusals.clear()
   for (const pod of left) {
@@ -152,7 +158,11 @@ async function ask(api: KubernetesApi, node: string, refusals: Map<string, strin
   return left
 }
 
-function stays(left: readonly Pod[], refusals: ReadonlyMap<string, string>, timeoutMs: number): DrainError {
+function podsRemainError(
+  left: readonly Pod[],
+  refusals: ReadonlyMap<string, string>,
+  timeoutMs: number,
+): DrainError {
   const names = left.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
   const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
   const why =
@@ -163,8 +173,8 @@ function stays(left: readonly Pod[], refusals: ReadonlyMap<string, string>, time
   )
 }
 
-const unreachable = (fault: string): DrainError =>
+const unreachable = (lastError: string): DrainError =>
   new DrainError(
-    `could not cordon or drain this machine through the API server: ${fault}`,
+    `could not cordon or drain this machine through the API server: ${lastError}`,
     'check with `muster status` whether the distribution is ready on this machine',
   )

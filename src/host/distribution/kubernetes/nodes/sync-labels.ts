@@ -9,7 +9,7 @@ import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels
 
 export const GIVEN = 'muster.dev/given'
 /** The Node annotations in which k3s records the external IP and its own command line. */
-const OUTSIDE = 'k3s.io/external-ip'
+const EXTERNAL_IP = 'k3s.io/external-ip'
 const ARGUMENTS = 'k3s.io/node-args'
 
 type Taint = KubernetesNode['taints'][number]
@@ -59,7 +59,7 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
   const isEmpty = now.labels.length === 0 && now.taints.length === 0
   const annotations = {
     [GIVEN]: isEmpty ? null : JSON.stringify(now),
-    ...(isMoved ? { [OUTSIDE]: null } : {}),
+    ...(isMoved ? { [EXTERNAL_IP]: null } : {}),
   }
   return {
     metadata: { labels, annotations },
@@ -74,7 +74,9 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
   // muster sets both flags in config.yaml, so --node-ip shows that the annotation includes that file's flags.
-  return OUTSIDE in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
+  return (
+    EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
+  )
 }
 
 /** Updates the Node's external IP. k3s sets it only at startup, and DHCP may give the old IP to another machine. */
@@ -83,9 +85,9 @@ export async function setExternalIp(
   address: string | null,
   api: Pick<KubernetesApi, 'patchNode'>,
 ): Promise<boolean> {
-  const wasTold = annotations[ARGUMENTS]?.includes('--node-external-ip') === true
-  if (!wasTold || (annotations[OUTSIDE] ?? null) === address) return false
-  await api.patchNode(name, { metadata: { annotations: { [OUTSIDE]: address } } })
+  const isConfigured = annotations[ARGUMENTS]?.includes('--node-external-ip') === true
+  if (!isConfigured || (annotations[EXTERNAL_IP] ?? null) === address) return false
+  await api.patchNode(name, { metadata: { annotations: { [EXTERNAL_IP]: address } } })
   return true
 }
 

@@ -8,13 +8,13 @@ import { FAILURES_SHOWN } from '../../timing.ts'
 import { API_PORT, type KubernetesPaths } from '../paths.ts'
 import {
   badArgument,
+  bootstrapDataMissing,
   caMismatch,
   clockSkew,
   duplicateName,
   interfaceMissing,
   keepsFailing,
   learnerWaits,
-  neverBegan,
   newerFiles,
   noCgroups,
   nodePassword,
@@ -83,7 +83,7 @@ export function kubernetesExitProblem(
     case 'no-etcd':
       return null
     case 'never-began':
-      return neverBegan(kind, reason, cluster, order?.action ?? 'run')
+      return bootstrapDataMissing(kind, reason, cluster, order?.action ?? 'run')
     case 'unreachable':
       return serverUnreachable(kind, order?.members.map(({ address }) => address) ?? [], text)
     case 'other':

@@ -34,7 +34,7 @@ export const noArtefact = (
   )
 
 /** Download errors that are caused by the local disk, not by the configuration or the network. */
-const OWN_FAULTS: ReadonlySet<ContentError['code']> = new Set([
+const LOCAL_ERRORS: ReadonlySet<ContentError['code']> = new Set([
   'MUSTER_E_CONTENT_FILE',
   'MUSTER_E_CONTENT_SPACE',
 ])
@@ -47,7 +47,7 @@ export const notFetched = (
   failure(
     `${kind}.not-fetched`,
     message,
-    OWN_FAULTS.has(code)
+    LOCAL_ERRORS.has(code)
       ? hint
       : `${hint}; the configuration names the file under ${key}: apply a change with \`muster config apply FILE\``,
   ).problem
@@ -93,7 +93,7 @@ const replaceHint = (kind: KubernetesKind): string =>
 export const noProgram = (kind: KubernetesKind, path: string): DatastoreError =>
   failure(`${kind}.no-program`, `${path} is not a program`, replaceHint(kind))
 
-export const noMachine = (kind: KubernetesKind, arch: string): DatastoreError =>
+export const unsupportedArchitecture = (kind: KubernetesKind, arch: string): DatastoreError =>
   failure(`${kind}.wrong-architecture`, `there is no ${kind} for ${arch} machines`, 'use amd64, arm64 or arm')
 
 export const unusableBinary = (kind: KubernetesKind, path: string, output: string): DatastoreError =>
@@ -124,7 +124,7 @@ export const reservedArgument = (kind: KubernetesKind, flag: string, where: stri
     `remove ${flag} from ${where}`,
   )
 
-export const setUpBefore = (
+export const existingInstallation = (
   kind: KubernetesKind,
   services: readonly string[],
   data: string | null,
@@ -222,7 +222,7 @@ export const noAuthority = (kind: KubernetesKind): DatastoreError =>
     'another member provides it: check with `muster status` whether this machine reaches the others',
   )
 
-export const notInvited = (kind: KubernetesKind, output: string): DatastoreError =>
+export const joinTokensFailed = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
     `${kind}.not-invited`,
     `could not create the tokens with which other machines join: ${output}`,
@@ -349,25 +349,25 @@ export const learnerWaits = (kind: KubernetesKind): HostProblem =>
 
 const logsOf = (name: string): string => `\`muster logs ${name} --k3s\``
 
-export function neverBegan(
+export function bootstrapDataMissing(
   kind: KubernetesKind,
   { text, first }: ExitReason,
   cluster: ServerAndPeers,
   action: KubernetesOrder['action'],
 ): HostProblem {
   const before = first === undefined ? '' : `${kind} first exited with: ${first}; now `
-  const cure =
+  const fix =
     action === 'initialise'
       ? 'muster moves this unfinished datastore aside and begins anew, with longer and longer pauses'
       : `if this lasts, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
   return failure(
     `${kind}.never-began`,
     `${before}the datastore on this machine lacks the bootstrap data of ${kind}: ${text}`,
-    `${cure}. ${logsOf(cluster.self.name)} shows the full output`,
+    `${fix}. ${logsOf(cluster.self.name)} shows the full output`,
   ).problem
 }
 
-export const isHalfFounded = ({ action }: KubernetesOrder, failed: HostProblem | null): boolean =>
+export const isBootstrapBroken = ({ action }: KubernetesOrder, failed: HostProblem | null): boolean =>
   action === 'initialise' && failed?.code === 'k3s.never-began'
 
 export const newerFiles = (kind: KubernetesKind, output: string, cluster: ServerAndPeers): HostProblem => {

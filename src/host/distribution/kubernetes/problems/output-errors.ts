@@ -2,10 +2,10 @@
 
 import type { ExitCause, ExitReason } from '../../service/exit-reason.ts'
 import type { Service } from '../../service/service.ts'
-import { COMPLAINT_MS, COMPLAINT_PATIENCE_MS } from '../../timing.ts'
+import { LOG_SCAN_DELAY_MS, LOG_SCAN_INTERVAL_MS } from '../../timing.ts'
 
 /** The errors worth reporting while k3s or k0s is still running. Other errors are normal during startup. */
-const TELLING: ReadonlySet<ExitCause> = new Set([
+const REPORTED_CAUSES: ReadonlySet<ExitCause> = new Set([
   'token-refused',
   'token-mismatch',
   'node-password',
@@ -27,7 +27,7 @@ export const isTokenError = ({ cause }: ExitReason): boolean =>
 
 export class OutputErrors {
   #since: number | null = null
-  #heardAt = Number.NEGATIVE_INFINITY
+  #scannedAt = Number.NEGATIVE_INFINITY
   #last: ExitReason | null = null
 
   forget(): void {
@@ -37,11 +37,11 @@ export class OutputErrors {
 
   async read(service: Pick<Service, 'currentReason'>, now: number): Promise<ExitReason | null> {
     this.#since ??= now
-    if (now - this.#since < COMPLAINT_PATIENCE_MS) return null
-    if (now - this.#heardAt >= COMPLAINT_MS) {
-      this.#heardAt = now
+    if (now - this.#since < LOG_SCAN_DELAY_MS) return null
+    if (now - this.#scannedAt >= LOG_SCAN_INTERVAL_MS) {
+      this.#scannedAt = now
       const reason = await service.currentReason()
-      this.#last = TELLING.has(reason.cause) ? reason : null
+      this.#last = REPORTED_CAUSES.has(reason.cause) ? reason : null
     }
     return this.#last
   }

@@ -4,7 +4,7 @@ import type { ContentError } from '../../../downloads/errors.ts'
 import { OriginError } from '../../../downloads/origin.ts'
 import { DatastoreError, failure } from '../../datastore-problems.ts'
 
-const onItsWay = (message: string): DatastoreError =>
+const inProgress = (message: string): DatastoreError =>
   new DatastoreError({
     code: 'k3s.on-its-way',
     severity: 'info',
@@ -13,10 +13,10 @@ const onItsWay = (message: string): DatastoreError =>
   })
 
 export const seekingProgram = (): DatastoreError =>
-  onItsWay('this machine needs k3s, and asks the others which one they have')
+  inProgress('this machine needs k3s, and asks the others which one they have')
 
 export const downloading = (version: string): DatastoreError =>
-  onItsWay(`this machine downloads k3s ${version}`)
+  inProgress(`this machine downloads k3s ${version}`)
 
 export const onlyAgentHas = (name: string, version: string): DatastoreError =>
   failure(
@@ -30,11 +30,11 @@ export function downloadFails(
   { problem }: DatastoreError,
   version: string,
   arch: ReleaseArchitecture,
-  fault: ContentError,
+  error: ContentError,
 ): DatastoreError {
-  const lack = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
-  const message = `${lack}, and its download fails: ${fault.message}`
-  return new DatastoreError({ ...problem, message, hint: hintOf(fault, version, arch) })
+  const reason = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
+  const message = `${reason}, and its download fails: ${error.message}`
+  return new DatastoreError({ ...problem, message, hint: hintOf(error, version, arch) })
 }
 
 function hintOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {

@@ -35,10 +35,10 @@ export const oldNetwork = (service: string): HostProblem => ({
   severity: 'warning',
   message:
     'k0s still runs with the network settings of an older muster, so pods on different machines may not reach each other',
-  hint: againInTurns(service),
+  hint: rollingRestartHint(service),
 })
 
-export const certificatesEnd = (
+export const certificatesExpiring = (
   kind: KubernetesKind,
   service: string,
   end: Date,
@@ -47,7 +47,7 @@ export const certificatesEnd = (
   code: `${kind}.certificates`,
   severity: 'warning',
   message: `the certificates of ${kind} on this machine ${isOver ? 'expired' : 'expire'} on ${end.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only when it starts`,
-  hint: `${againInTurns(service)}; if systemd or OpenRC runs it, muster does this by itself in the last 45 days`,
+  hint: `${rollingRestartHint(service)}; if systemd or OpenRC runs it, muster does this by itself in the last 45 days`,
 })
 
 export const podsCutOff = (service: string): HostProblem => ({
@@ -56,8 +56,8 @@ export const podsCutOff = (service: string): HostProblem => ({
   severity: 'warning',
   message:
     'pods on this machine cannot reach pods on other machines: their network was lost when the mesh interface was created again',
-  hint: againInTurns(service),
+  hint: rollingRestartHint(service),
 })
 
-const againInTurns = (service: string): string =>
+const rollingRestartHint = (service: string): string =>
   `restart it on one machine after another: \`muster run -- systemctl restart ${service}\`, or reboot`

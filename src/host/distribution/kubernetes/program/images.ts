@@ -9,7 +9,7 @@ import { type FetchOptions, fetchArtefact } from './fetch.ts'
 import { type ProgramSources, replaceFile } from './program.ts'
 
 /** The file extensions from which k3s detects an archive's format. They must be in lower case. */
-const TOLD = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
+const KNOWN_EXTENSION = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
 
 const COMPRESSED = [
   ['1f8b', '.tar.gz'],
@@ -19,7 +19,7 @@ const COMPRESSED = [
 ] as const
 
 export function imagePath({ images, program }: KubernetesPaths, name: string): string {
-  if (program.kind === 'k0s' || TOLD.test(name)) return join(images, name)
+  if (program.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
   const names = [plain(name), ...COMPRESSED.map(([, extension]) => `${name}${extension}`), name]
   return names.map((each) => join(images, each)).find((path) => existsSync(path)) ?? join(images, plain(name))
 }
@@ -42,11 +42,12 @@ export async function placeImages(
       const found = await checksums.sha256(path)
       if (found !== image.sha256) throw wrongChecksum(kind, source, found ?? 'of nothing', image.sha256)
     }
-    if (kind === 'k3s' && !TOLD.test(image.name)) await rename(path, await toldPath(paths, image.name, path))
+    if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name))
+      await rename(path, await pathWithExtension(paths, image.name, path))
   }
 }
 
-async function toldPath({ images }: KubernetesPaths, name: string, path: string): Promise<string> {
+async function pathWithExtension({ images }: KubernetesPaths, name: string, path: string): Promise<string> {
   const file = await open(path, 'r')
   try {
     const head = Buffer.alloc(4)

@@ -40,14 +40,14 @@ export interface SupplyOptions {
 }
 
 /** How long to wait for other machines to report their k3s version. Live machines get the plan within seconds. */
-const SILENCE_MS = 30_000
+const RESPONSE_WAIT_MS = 30_000
 /** How long one attempt waits for the background download. The next attempt checks the other sources again. */
 const ATTEMPT_MS = 2_000
 /** How long the local k3s version is cached. Many machines may ask at once, and each check runs the binary. */
-const OWN_MS = 2_000
+const VERSION_CACHE_MS = 2_000
 
 /** The k3s version in the settings, or null if they specify none. */
-type Named = string | null
+type PinnedVersion = string | null
 
 interface Search {
   /** The k3s version that is being downloaded, or null if no download has started. */
@@ -61,8 +61,8 @@ export class K3sSupply {
   readonly #sources: ProgramSources & { readonly store: ArtefactStore }
   readonly #order: () => KubernetesOrder | null
   readonly #downloads: ReleaseDownloads
-  readonly #searches = new Map<Named, Search>()
-  readonly #found = new Map<Named, { readonly version: string; readonly sha256: string }>()
+  readonly #searches = new Map<PinnedVersion, Search>()
+  readonly #found = new Map<PinnedVersion, { readonly version: string; readonly sha256: string }>()
   #own: { readonly at: number; readonly version: Promise<string | null> } | null = null
   #choseEarly = false
 
@@ -81,19 +81,24 @@ export class K3sSupply {
    * Makes one attempt to obtain k3s; a download continues in the background. `localError` says why the local binary is
    * unusable. It also throws a DatastoreError while a download is making normal progress.
    */
-  async find(named: Named, arch: Architecture, lack: unknown, how: FetchOptions): Promise<InstalledProgram> {
+  async find(
+    named: PinnedVersion,
+    arch: Architecture,
+    localError: unknown,
+    how: FetchOptions,
+  ): Promise<InstalledProgram> {
     const order = this.#order()
-    if (order === null || !(lack instanceof DatastoreError)) throw lack
+    if (order === null || !(localError instanceof DatastoreError)) throw localError
     const search = this.#searches.get(named) ?? { version: null, waitsSince: null }
     this.#searches.set(named, search)
     if (named === null && order.clusterId === null) this.#choseEarly = true
     const version = named ?? (await this.#defaultVersion(order, arch, search, how.signal))
     how.signal.throwIfAborted()
-    if (version === null) throw hasWaited(search) ? lack : seekingProgram()
+    if (version === null) throw hasWaited(search) ? localError : seekingProgram()
     if (search.version !== version) this.#endDownload(search, arch)
     const program =
       (await fetchedEarlier(version, this.#sources)) ??
-      (await this.#get({ version, arch }, search, lack, how))
+      (await this.#get({ version, arch }, search, localError, how))
     const { checksums, store, paths } = this.#sources
     const sha256 = await checksums.sha256(program.path)
     how.signal.throwIfAborted()
@@ -131,8 +136,8 @@ export class K3sSupply {
     const order = this.#order()
     const own = await this.#ownVersion()
     const chose = this.#searches.get(null)?.version ?? this.#found.get(null)?.version ?? null
-    const standing = this.#standingVersion(order, own)
-    if (version === null) return { ...NO_HOLDING, has: standing, chose }
+    const unpinned = this.#unpinnedVersion(order, own)
+    if (version === null) return { ...NO_HOLDING, has: unpinned, chose }
     if (order?.role !== 'server') return NO_HOLDING
     const file = { version, arch }
     const named = [order.settings.version, order.prepare.settings.version]
@@ -143,7 +148,7 @@ export class K3sSupply {
       return { ...NO_HOLDING, has: isHere ? version : null, sha256 }
     }
     // Other machines can make this server download only the cluster's own k3s version.
-    const isOfCluster = [...named, standing, chose].includes(version) && k3sVersion(version) !== null
+    const isOfCluster = [...named, unpinned, chose].includes(version) && k3sVersion(version) !== null
     const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
     return { ...NO_HOLDING, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
   }
@@ -167,21 +172,21 @@ export class K3sSupply {
     // Reuse the version that last ran, so that a machine without default-version.json can start while others are off.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
-    const founds = order.clusterId === null && order.role === 'server'
+    const isBootstrapping = order.clusterId === null && order.role === 'server'
     const request = { arch, version: null, isStuck: false }
-    const others = await this.#options.askHoldings(request, founds ? 'members' : 'servers', signal)
+    const others = await this.#options.askHoldings(request, isBootstrapping ? 'members' : 'servers', signal)
     const servers = others.filter(({ isServer }) => isServer)
-    const standing = this.#standingVersion(order, null)
+    const unpinned = this.#unpinnedVersion(order, null)
     if (order.clusterId !== null) {
       const isMember = (id: string): boolean => order.members.some((member) => member.id === id)
-      const running = firstTold(
+      const running = firstReported(
         servers.filter(({ id }) => isMember(id)),
         'has',
       )
-      return running ?? (isMember(order.self.id) ? standing : null)
+      return running ?? (isMember(order.self.id) ? unpinned : null)
     }
-    if (!founds) return firstTold(servers, 'has') ?? firstTold(servers, 'chose')
-    return firstTold(servers, 'has') ?? standing ?? this.#testedVersion(others, search)
+    if (!isBootstrapping) return firstReported(servers, 'has') ?? firstReported(servers, 'chose')
+    return firstReported(servers, 'has') ?? unpinned ?? this.#testedVersion(others, search)
   }
 
   /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
@@ -190,11 +195,11 @@ export class K3sSupply {
     // An operator who installed another k3s on an agent probably wants that version, and k3s cannot be downgraded.
     for (const { name, holding } of others)
       if (holding?.has != null && holding.has !== version) throw onlyAgentHas(name, holding.has)
-    return search.version !== null || haveAllTold(others) || hasWaited(search) ? version : null
+    return search.version !== null || haveAllResponded(others) || hasWaited(search) ? version : null
   }
 
   /** Returns the k3s version that this machine runs, or would run, if the settings specify no version. */
-  #standingVersion(order: KubernetesOrder | null, own: string | null): string | null {
+  #unpinnedVersion(order: KubernetesOrder | null, own: string | null): string | null {
     const { state } = this.#sources.paths
     const ran = readStarted(state)?.k3s ?? null
     // Prefer the running version, because a replaced binary takes effect only at the next start.
@@ -204,7 +209,7 @@ export class K3sSupply {
 
   #ownVersion(): Promise<string | null> {
     const now = performance.now()
-    if (this.#own === null || now - this.#own.at >= OWN_MS) {
+    if (this.#own === null || now - this.#own.at >= VERSION_CACHE_MS) {
       const version = ownProgram(null, this.#sources).then(
         (program) => program.version,
         () => null,
@@ -219,28 +224,32 @@ export class K3sSupply {
   async #get(
     file: ReleaseFile,
     search: Search,
-    lack: DatastoreError,
+    localError: DatastoreError,
     how: FetchOptions,
   ): Promise<InstalledProgram> {
     const { version, arch } = file
     const isStuck = this.#downloads.peek(file)?.fault != null
     const servers = await this.#options.askHoldings({ ...file, isStuck }, 'servers', how.signal)
-    const isOnServer = firstTold(servers, 'has') !== null
+    const isOnServer = firstReported(servers, 'has') !== null
     const given = isOnServer ? await fromServers({ kind: 'k3s', ...file }, this.#sources, how) : null
     if (given !== null) return given
-    if (!mayDownload(lack.problem, this.#sources.local) || k3sVersion(version) === null) throw lack
-    if (search.version === null && (isOnServer || !haveAllTold(servers))) {
+    if (!mayDownload(localError.problem, this.#sources.local) || k3sVersion(version) === null)
+      throw localError
+    if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
       if (!hasWaited(search)) throw seekingProgram()
-      if (isOnServer) throw lack
+      if (isOnServer) throw localError
     }
     how.signal.throwIfAborted()
     search.version = version
-    const download = this.#downloads.want(file, this.#bundledChecksum(file) ?? firstTold(servers, 'sha256'))
+    const download = this.#downloads.want(
+      file,
+      this.#bundledChecksum(file) ?? firstReported(servers, 'sha256'),
+    )
     await Promise.race([download.ended, sleep(ATTEMPT_MS, undefined, { ref: false })])
     const { path, sha256, fault } = download
     if (path !== null && sha256 !== null)
       return placeProgram(sha256, async () => path, version, this.#sources)
-    throw fault === null ? downloading(version) : downloadFails(lack, version, arch, fault)
+    throw fault === null ? downloading(version) : downloadFails(localError, version, arch, fault)
   }
 
   #bundledChecksum({ version, arch }: ReleaseFile): string | null {
@@ -261,14 +270,15 @@ export class K3sSupply {
 export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
   code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
 
-const firstTold = (holders: readonly Holder[], key: keyof Holding): string | null =>
-  holders.map(({ holding }) => holding?.[key] ?? null).find((told) => told !== null) ?? null
+const firstReported = (holders: readonly Holder[], key: keyof Holding): string | null =>
+  holders.map(({ holding }) => holding?.[key] ?? null).find((value) => value !== null) ?? null
 
-const haveAllTold = (holders: readonly Holder[]): boolean => holders.every(({ holding }) => holding !== null)
+const haveAllResponded = (holders: readonly Holder[]): boolean =>
+  holders.every(({ holding }) => holding !== null)
 
 /** Whether the wait for other machines' responses has timed out. The first call starts the timer. */
 function hasWaited(search: Search): boolean {
   const now = performance.now()
   search.waitsSince ??= now
-  return now - search.waitsSince >= SILENCE_MS
+  return now - search.waitsSince >= RESPONSE_WAIT_MS
 }

@@ -27,10 +27,10 @@ import type { KubernetesPaths } from '../paths.ts'
 import {
   noArtefact,
   noBinary,
-  noMachine,
   noProgram,
   notFromServers,
   notHere,
+  unsupportedArchitecture,
   unusableBinary,
   wrongArchitecture,
   wrongChecksum,
@@ -63,7 +63,7 @@ export interface ProgramSources {
     | ((
         version: string | null,
         arch: Architecture,
-        lack: unknown,
+        localError: unknown,
         how: FetchOptions,
       ) => Promise<InstalledProgram>)
     | undefined
@@ -76,7 +76,7 @@ export async function findProgram(
 ): Promise<InstalledProgram> {
   const architecture = ownArchitecture()
   const { kind } = sources.paths.program
-  if (architecture === null) throw noMachine(kind, process.arch)
+  if (architecture === null) throw unsupportedArchitecture(kind, process.arch)
   const { artefacts, version } = settings
   const artefact = artefacts.find(({ arch }) => arch === architecture)
   if (artefact === undefined) {
@@ -254,13 +254,13 @@ const VERSION_MS = 60_000
 
 export async function replaceFile(source: string, path: string, mode: number): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o755 })
-  const beside = `${path}.new`
+  const temporary = `${path}.new`
   try {
-    await copyFile(source, beside, constants.COPYFILE_FICLONE)
-    await chmod(beside, mode)
-    await moveDurably(beside, path)
+    await copyFile(source, temporary, constants.COPYFILE_FICLONE)
+    await chmod(temporary, mode)
+    await moveDurably(temporary, path)
   } catch (error) {
-    await rm(beside, { force: true })
+    await rm(temporary, { force: true })
     throw error
   }
 }
@@ -282,10 +282,10 @@ export async function install(
   if ((await readlink(paths.binary).catch(() => null)) !== target) {
     const before = await lstat(paths.binary).catch(() => null)
     if (before?.isFile()) await rename(paths.binary, `${paths.binary}.before-muster`)
-    const beside = `${paths.binary}.new`
-    await rm(beside, { force: true })
-    await symlink(target, beside)
-    await rename(beside, paths.binary)
+    const temporary = `${paths.binary}.new`
+    await rm(temporary, { force: true })
+    await symlink(target, temporary)
+    await rename(temporary, paths.binary)
     await syncDirectory(directory)
   }
   const kept = new Set([target, ...[...keep].map((sha256) => fetchedName(paths.program.kind, sha256))])

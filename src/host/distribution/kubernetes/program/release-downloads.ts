@@ -44,8 +44,8 @@ export class ReleaseDownloads {
   }
 
   /** Starts or continues a download. `knownSha256` comes from a server or a bundle, for machines without internet. */
-  want(file: ReleaseFile, told: string | null): Readonly<ReleaseDownload> {
-    const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? told
+  want(file: ReleaseFile, knownSha256: string | null): Readonly<ReleaseDownload> {
+    const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? knownSha256
     const task = this.#tasks.get(keyOf(file))
     if (task === undefined) return this.#begin(file, sha256, null)
     const { download, failedAt, lease } = task

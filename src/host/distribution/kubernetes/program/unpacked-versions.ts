@@ -51,7 +51,7 @@ export async function removeTornVersions(data: string): Promise<string[]> {
     if (existsSync(join(path, CHECKED))) continue
     const isCurrent = basename(await readlink(current).catch(() => '')) === name
     const bin = join(path, 'bin')
-    if ((await isWhole(bin)) && (!isCurrent || (await hasCniLinks(bin, join(directory, 'cni'))))) {
+    if ((await isIntact(bin)) && (!isCurrent || (await hasCniLinks(bin, join(directory, 'cni'))))) {
       await syncTree(path)
       await writeDurably(join(path, CHECKED), '')
       continue
@@ -65,7 +65,7 @@ export async function removeTornVersions(data: string): Promise<string[]> {
 }
 
 /** Verifies the files against k3s' checksum and link lists. The lists may be truncated, so blank files also fail. */
-async function isWhole(bin: string): Promise<boolean> {
+async function isIntact(bin: string): Promise<boolean> {
   const sums = new Map((await pairsIn(bin, '.sha256sums')).map(([sum, name]) => [join(bin, name), sum]))
   const files = (await filesIn(bin, { recursive: true })).filter((path) => !basename(path).startsWith('.'))
   for (const path of files) if (!sums.has(path) && (await isBlank(path))) return false

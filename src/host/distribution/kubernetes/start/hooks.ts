@@ -21,7 +21,7 @@ export interface Hooks {
 
 type When = keyof Hooks
 
-const LAST_WORDS = 4 * 1024
+const OUTPUT_TAIL_BYTES = 4 * 1024
 
 const ranSchema = z.strictObject({ version: z.literal(1), ran: z.array(z.string().max(256)) })
 
@@ -56,7 +56,7 @@ export async function runHooks(
       extendEnv: false,
     })
     if (result.failed) {
-      const output = await readTail(outputFile, LAST_WORDS)
+      const output = await readTail(outputFile, OUTPUT_TAIL_BYTES)
       throw hookFailed(order.kind, when, command, output || (result.shortMessage ?? ''))
     }
     ran.push(key)

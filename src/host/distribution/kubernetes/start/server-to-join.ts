@@ -5,24 +5,24 @@ import { TARGET_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
 /** The probe interval while this node is not ready and at least one server is unreachable. */
-const SILENT_MS = 5_000
+const FAST_PROBE_MS = 5_000
 
 export type ServerProbe = (address: string, role: KubernetesOrder['role']) => Promise<boolean>
 
 export class ServerToJoin {
-  readonly #ask: ServerProbe
+  readonly #probe: ServerProbe
   #current: string | null = null
   #answering: ReadonlySet<string> = new Set()
   #asked: { readonly at: number; readonly of: string } | null = null
-  #silent: readonly string[] = []
+  #unreachable: readonly string[] = []
 
-  constructor(ask: ServerProbe) {
-    this.#ask = ask
+  constructor(probe: ServerProbe) {
+    this.#probe = probe
   }
 
   /** The names of the servers that did not respond to the last probe. */
   get silent(): readonly string[] {
-    return this.#silent
+    return this.#unreachable
   }
 
   answers(address: string): boolean {
@@ -48,27 +48,29 @@ export class ServerToJoin {
   async choose(
     order: KubernetesOrder,
     last: string | null,
-    isWell: boolean,
+    isReady: boolean,
     now: number,
   ): Promise<string | null> {
     const addresses = order.members
       .map(({ address }) => address)
       .filter((address) => address !== order.self.address)
     if (order.action === 'initialise' || addresses.length === 0) {
-      this.#silent = []
+      this.#unreachable = []
       return null
     }
     const current =
       [this.#current, last].find((address) => address !== null && addresses.includes(address)) ?? null
     const of = addresses.join()
-    const patienceMs = isWell || this.#silent.length === 0 ? TARGET_MS : SILENT_MS
-    if (this.#asked === null || this.#asked.of !== of || now - this.#asked.at >= patienceMs) {
+    const intervalMs = isReady || this.#unreachable.length === 0 ? TARGET_MS : FAST_PROBE_MS
+    if (this.#asked === null || this.#asked.of !== of || now - this.#asked.at >= intervalMs) {
       this.#asked = { at: now, of }
       const asked = await Promise.all(
-        addresses.map(async (address) => ((await this.#ask(address, order.role)) ? [address] : [])),
+        addresses.map(async (address) => ((await this.#probe(address, order.role)) ? [address] : [])),
       )
       this.#answering = new Set(asked.flat())
-      this.#silent = order.members.filter(({ address }) => !this.answers(address)).map(({ name }) => name)
+      this.#unreachable = order.members
+        .filter(({ address }) => !this.answers(address))
+        .map(({ name }) => name)
     }
     this.#current =
       current !== null && this.answers(current)

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
-import { VoidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
+import { InvalidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
 
@@ -95,7 +95,7 @@ describe('certificates that the clock makes void', () => {
   ])('restart the program at once when the clock jumps %s', async (_, days) => {
     await start('pki/admin.crt')
     const k0s = { kind: 'k0s', role: 'server' } as const
-    const watch = new VoidCertificateWatch(data)
+    const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(k0s)
     expect(await watch.mustRestart(k0s, inDays(360))).toBe(false)
     expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
@@ -103,14 +103,14 @@ describe('certificates that the clock makes void', () => {
 
   it('do not interrupt the start that is about to renew them', async () => {
     await start()
-    const watch = new VoidCertificateWatch(data)
+    const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(400))
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
   it('still restart it at their end, if the clock was before their time at the start', async () => {
     await start()
-    const watch = new VoidCertificateWatch(data)
+    const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(-400))
     expect(await watch.mustRestart(SERVER, inDays(0))).toBe(false)
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
@@ -118,7 +118,7 @@ describe('certificates that the clock makes void', () => {
 
   it('restart an agent that keeps getting void ones only every ten minutes', async () => {
     const agent = { kind: 'k3s', role: 'agent' } as const
-    const watch = new VoidCertificateWatch(data)
+    const watch = new InvalidCertificateWatch(data)
     const restarts: boolean[] = []
     for (const minutes of [0, 1, 9, 10]) {
       await watch.noteStart(agent, inDays(400))
