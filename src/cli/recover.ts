@@ -2,9 +2,9 @@
  * `muster recover`: continues a cluster whose quorum is lost for good. Shows what is left and what would be
  * lost; after a yes a new era begins, or this server confirms another's.
  */
+
 import type { Command as CliCommand } from 'commander'
 import type { GenerationProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
-import { diskLines } from './framework/affected-disks.ts'
 import { whoAmI } from './framework/cluster-command.ts'
 import {
   type Context,
@@ -13,6 +13,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
+import { featureWarnings } from './framework/departure.ts'
 import { CliError, EXIT } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
@@ -63,7 +64,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
-  for (const line of await diskLines(client, proposal?.dropped ?? [])) context.remark(line)
+  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.remark(line)
   if (options.dryRun) {
     if (options.json) context.printJson({ survey })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))

@@ -5,20 +5,13 @@ import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DEFAULTS } from '../config/merging/schema.ts'
 import { ConfigError, readConfig } from '../config.ts'
-import { departureLines } from '../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
-import { diskLines } from './framework/affected-disks.ts'
-import {
-  refuseLastReplicas,
-  VOLUMES_UNKNOWN,
-  volumeLines,
-  warnOfVolumes,
-} from './framework/affected-volumes.ts'
+import { VOLUMES_UNKNOWN } from './framework/affected-volumes.ts'
 import {
   type ConfigOption,
   type Context,
@@ -28,6 +21,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
+import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from './framework/departure.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
@@ -36,6 +30,7 @@ import { plain } from './terminal/plain.ts'
 interface Options extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
   readonly yes?: true
+  readonly allowUnchecked?: true
 }
 
 const HELP = `
@@ -55,6 +50,7 @@ export function addReset(program: Command, context: Context): void {
     .summary('make this machine a new one')
     .description('Makes this machine a new one: moves its identity, its membership and its data aside.')
     .option('--state <directory>', 'reset this state directory, whose daemon must not run')
+    .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--yes', 'do not ask')
     .addHelpText('after', HELP)
     .action((options: Options) => reset(options, context))
@@ -125,28 +121,24 @@ const USUAL_PLACES: Omit<DaemonPaths, 'stateDirectory'> = {
 async function resetByDaemon(
   client: DaemonClient,
   status: StatusDocument,
-  { yes }: Options,
+  { yes, allowUnchecked }: Options,
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
   // A server stays a member until it is removed.
-  for (const line of await diskLines(client, self.role === 'agent' ? [self.id] : [])) context.remark(line)
+  for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
+    context.remark(line)
   // A machine that waits to join may have the name of a member.
   const volumes =
-    self.role === 'pending'
-      ? []
-      : await volumeLines(client, status, (all) => {
-          refuseLastReplicas(all, self.name, status)
-          return departureLines(all, self.name, 'reset')
-        })
-  if (yes) warnOfVolumes(volumes, context)
+    self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
+  if (yes) for (const line of volumes) context.remark(line)
   else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
     await confirm([question, ...volumes].join('\n'), context.io)
   }
-  const { ok, message, hint } = await client.reset()
+  const { ok, message, hint } = await client.reset(allowUnchecked)
   if (ok) return message
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }

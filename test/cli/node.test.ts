@@ -41,7 +41,7 @@ describe('commands about the cluster', () => {
   it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
     '%s warns about encrypted disks before it acts',
     async (verb, ...more) => {
-      lab().daemon.diskWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
+      lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
       await lab().start()
       const words = at('node', verb, 'rack-1', ...more)
       const warning = `unprotected without ${node(0).id}`

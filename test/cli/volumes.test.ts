@@ -51,7 +51,7 @@ const replicated = (...replicas: string[]): Volume => ({
 })
 
 it.each([['node', 'remove', 'rack-1'], ['node', 'replace', 'rack-1', 'rack-4'], ['reset']])(
-  '%s %s refuses to take the last good replica that is on a living machine, also with --yes',
+  '%s %s refuses to take the last good replica of a reachable machine, even if the daemon is too old to check',
   async (...words) => {
     has(replicated('rack-1', 'long-gone'))
     const { code, stderr } = await run(at(...words, '--yes'))

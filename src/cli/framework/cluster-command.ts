@@ -24,6 +24,7 @@ import { nearest } from './nearest.ts'
 export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
   readonly yes?: true
+  readonly allowUnchecked?: boolean
 }
 
 /** As much as the history keeps. */
@@ -87,7 +88,7 @@ export async function sendCommand(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = reasonAndKeyOf(options, context)
-  const by = { who: whoAmI(), why }
+  const by = { who: whoAmI(), why, allowUnchecked: options.allowUnchecked }
   if (key === null) return await client.order(command, { ...by, operator: null })
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster

@@ -2,10 +2,9 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
-import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
+import type { Departure } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { diskLines } from './affected-disks.ts'
-import { nullIfUnanswered, refuseLastReplicas, volumeLines, warnOfVolumes } from './affected-volumes.ts'
+import { nullIfUnanswered } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -15,6 +14,7 @@ import {
   withYesOption,
 } from './cluster-command.ts'
 import type { Context, SocketOption } from './context.ts'
+import { featureWarnings, previewDeparture } from './departure.ts'
 import { beforeDeparture } from './feature.ts'
 import { sendWhenPossible } from './send-when-possible.ts'
 
@@ -55,9 +55,9 @@ export async function warningOf(
 export async function departureEffects(
   departure: CommandSpec['departure'],
   [word = '']: readonly string[],
-  options: SocketOption,
+  options: CommandOptions,
   context: Context,
-  { offersMove = false, checksDisks = true } = {},
+  { offersMove = false } = {},
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
@@ -67,13 +67,9 @@ export async function departureEffects(
   const [machine, ...others] = machinesNamed(word, members)
   if (status === null || machine === undefined || others.length > 0) return []
   // A machine that is revoked is not to be trusted, and must go at once.
-  const mayWait = departure !== 'revoke'
-  if (offersMove && mayWait) await beforeDeparture(client, machine.name, context)
-  const lines = await volumeLines(client, status, (volumes) => {
-    if (mayWait) refuseLastReplicas(volumes, machine.name, status)
-    return departureLines(volumes, machine.name, departure)
-  })
-  return checksDisks ? [...lines, ...(await diskLines(client, [machine.id]))] : lines
+  if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
+  const lines = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
+  return [...lines, ...(await featureWarnings(client, [machine.id]))]
 }
 
 export function addClusterCommand(
@@ -99,11 +95,14 @@ export function addClusterCommand(
       isAsked || options.yes
         ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
         : []
-    if (!isAsked) warnOfVolumes(effects, context)
+    if (!isAsked) for (const line of effects) context.remark(line)
     const whole = question === null ? null : [question, ...effects].join('\n')
-    const recheck = (): Promise<unknown> =>
-      departureEffects(spec.departure, command.args, options, context, { checksDisks: false })
-    const send = spec.waits && ((sent: Command) => sendWhenPossible(sent, options, context, recheck))
-    await confirmSendPrint(spec.command(command.args, given), whole, options, context, send)
+    await confirmSendPrint(
+      spec.command(command.args, given),
+      whole,
+      options,
+      context,
+      spec.waits && sendWhenPossible,
+    )
   })
 }

@@ -9,12 +9,10 @@ import type { Context } from './context.ts'
 const WAIT_MINUTES = 5
 const RETRY_MS = 500
 
-/** @param recheck repeats the caller's safety checks before each further attempt, and throws to end the wait */
 export async function sendWhenPossible(
   command: Command,
   options: CommandOptions,
   context: Context,
-  recheck?: () => Promise<unknown>,
 ): Promise<CommandAnswer> {
   const { nodes } = await context.connect(options).status()
   const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
@@ -24,7 +22,6 @@ export async function sendWhenPossible(
     if (answer.message !== shown) context.remark(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     shown = answer.message
     await sleep(RETRY_MS)
-    await recheck?.()
     answer = await sendCommand(pinned(command, nodes), options, context)
   }
   return answer

@@ -1,7 +1,9 @@
 import { SERVER_LATENCY_MAX_MS } from '../../core/base/timing.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
+import { ALLOW_UNCHECKED_HELP } from '../framework/departure.ts'
 
 const NODE = 'its name, or the beginning of its ID'
+const OVERRIDE = { 'allow-unchecked': ALLOW_UNCHECKED_HELP }
 
 const about = (
   verb: 'promote' | 'demote' | 'remove' | 'revoke',
@@ -9,7 +11,7 @@ const about = (
 ): CommandSpec => ({
   ...texts,
   args: { node: NODE },
-  flags: {},
+  flags: verb === 'remove' ? OVERRIDE : {},
   waits: true,
   command: ([node = '']) => ({ verb, node }),
 })
@@ -66,7 +68,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     description:
       'For a machine that was reinstalled: its old node leaves the cluster, and the new one takes its name.',
     args: { old: `the old node: ${NODE}`, new: `the new one: ${NODE}` },
-    flags: {},
+    flags: OVERRIDE,
     question: (old, successor) => `${old} leaves the cluster for good, and ${successor} takes its name.`,
     departure: 'replace',
     waits: true,

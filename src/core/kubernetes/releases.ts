@@ -25,10 +25,10 @@ const SINCE = {
   /** containerd 2, whose drop-in files use configuration version 3. containerd 1 fails to start with such a file. */
   'containerd-2': { kind: 'k0s', minors: { 36: 0 } },
 } as const satisfies Readonly<Record<string, Since>>
-export type Feature = keyof typeof SINCE
+export type ReleaseFeature = keyof typeof SINCE
 
 /** Names the releases that have the feature. Returns null if `version` has it, or is null or cannot be parsed. */
-export function releasesWith(feature: Feature, version: string | null): string | null {
+export function releasesWith(feature: ReleaseFeature, version: string | null): string | null {
   const { kind, minors }: Since = SINCE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
   if (minorText === undefined || patchText === undefined || !version?.includes(kind)) return null

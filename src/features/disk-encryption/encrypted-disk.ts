@@ -5,12 +5,11 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
+import type { Veto } from '../../core/membership/vetoes.ts'
 import { memberOf, type Plan } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { backOffMs, ControllerLoop } from '../../host/base/controller-loop.ts'
-import { DrainError } from '../../host/distribution/node-drainer.ts'
 import { type MemberNetwork, streamsTo } from '../../host/net/p2p/connections/connect-soon.ts'
 import {
   type RequestType,
@@ -138,7 +137,7 @@ export class EncryptedDisk {
   }
 
   /** Null if the rest can do without this member. */
-  async refusalToLose(id: string): Promise<CommandAnswer | null> {
+  async departureVeto(id: string): Promise<Veto | null> {
     const { self, status, plan } = this.#options
     const others = await this.#askAll(this.#surroundings().others, true)
     const all = [{ id: self, name: status().self.name, ...this.#state(true) }, ...others]
@@ -217,10 +216,9 @@ export class EncryptedDisk {
   }
 }
 
-/** @throws DrainError, so that the machine stays up */
-export async function refuseRebootIfLocked(places: DiskPlaces, signal: AbortSignal): Promise<void> {
+/** Objects to a reboot unless an unlock server unlocks this disk now. */
+export async function rebootVeto(places: DiskPlaces, signal: AbortSignal): Promise<Veto | null> {
   const timeout = AbortSignal.timeout(BEFORE_REBOOT_MS)
-  if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return
-  if (!timeout.aborted) signal.throwIfAborted()
-  throw new DrainError('no keeper would open its disk after a reboot', CHECK_UNLOCK_SERVERS)
+  if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return null
+  return { message: 'no keeper would open its disk after a reboot', hint: CHECK_UNLOCK_SERVERS }
 }

@@ -9,7 +9,7 @@ import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts
 import { SlotError } from '../../host/os/slot-engine.ts'
 import type { DiskState } from './core/lock-out.ts'
 import { checkDeparture } from './departure-check.ts'
-import { EncryptedDisk, refuseRebootIfLocked } from './encrypted-disk.ts'
+import { EncryptedDisk, rebootVeto } from './encrypted-disk.ts'
 
 const COPY_MS = 60_000
 
@@ -28,7 +28,8 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
   if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
     return {
-      beforeReboot,
+      veto: async ({ kind }, signal) =>
+        kind === 'reboot' && isEncrypted('/') ? rebootVeto(diskPlaces('/'), signal) : null,
       checkImage,
       problems: () => problems,
       async join(joined) {
@@ -53,7 +54,8 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
   }
   const copying = new ControllerLoop({ reconcile: copy, onError: () => COPY_MS, isCoalesced: true })
   return {
-    beforeReboot,
+    veto: ({ kind, node }, signal) =>
+      kind === 'reboot' ? rebootVeto(diskPlaces('/'), signal) : disk.departureVeto(node),
     checkImage,
     async stop() {
       await Promise.allSettled([copying.stop(), copy()])
@@ -66,21 +68,13 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
     },
     async aroundCommand(command, _, send) {
       const [node] = driver.targetsOf(command)
-      if (node === undefined) return await send(command)
-      const refusal =
-        command.verb === 'remove' || command.verb === 'replace' ? await disk.refusalToLose(node) : null
-      const answer = refusal ?? (await send(command))
-      const remark = answer.ok && command.verb === 'revoke' ? disk.afterRevocation(node) : null
-      return remark === null ? answer : { ...answer, message: `${answer.message}; ${remark}` }
+      if (node === undefined || command.verb !== 'revoke') return await send(command)
+      const answer = await send(command)
+      const warning = answer.ok ? disk.afterRevocation(node) : null
+      return warning === null ? answer : { ...answer, message: `${answer.message}; ${warning}` }
     },
-    refusalToReset: () => disk.refusalToLose(self),
     departureWarnings: (leaving) => check(leaving, disk.report ?? 'unknown'),
   }
-}
-
-/** @throws DrainError */
-async function beforeReboot(signal: AbortSignal): Promise<void> {
-  if (isEncrypted('/')) await refuseRebootIfLocked(diskPlaces('/'), signal)
 }
 
 /** @throws SlotError */

@@ -1,9 +1,43 @@
-/** Tells rollouts and failover about Longhorn's replicas, and makes their writes survive a power cut. */
+/** Protects Longhorn's last replica, tells rollouts and failover about replicas, and makes their writes durable. */
+
+import { existsSync } from 'node:fs'
+import * as z from 'zod'
+import { isKubernetes } from '../../core/base/settings.ts'
+import { lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/protocol.ts'
+import { askVolumes, itemsFrom } from '../../host/observe/health/ask-servers.ts'
 import { readLonghornVolumes } from './longhorn-volumes.ts'
 import { syncLonghornReplicas } from './synchronous-replicas.ts'
 
-export const longhornFeature = ({ datastore }: FeatureContext): Feature => ({
-  ...syncLonghornReplicas(() => datastore.facts().running),
+/** Longhorn installs its engine here on every machine, whichever disks hold the replicas. */
+const INSTALLATION = '/var/lib/longhorn'
+const IS_INSTALLED = { question: { about: 'longhorn' }, item: z.boolean(), itemsMax: 1, answerMs: 5_000 }
+
+export const longhornFeature = (context: FeatureContext): Feature => ({
+  ...syncLonghornReplicas(() => context.datastore.facts().running),
   replicatedVolumes: readLonghornVolumes,
+  peerCalls: [peerCall('longhorn', {}, {}, () => [existsSync(INSTALLATION)])],
+  async veto({ kind, node }) {
+    // A rollout waits for degraded volumes by itself (core/rollouts/apps-wait.ts).
+    if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
+    const lock = context.driver.plan()?.act
+    const leaving = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
+    // An unreachable machine may be removed, because nothing can be copied from it. It may not be erased.
+    const usable = context
+      .members()
+      .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leaving))
+    const machine = usable.find(({ id }) => id === node)?.name
+    if (machine === undefined) return null
+    const volumes = await askVolumes(context)
+    if (volumes !== null)
+      return lastReplicaVeto(
+        volumes,
+        machine,
+        usable.map(({ name }) => name),
+      )
+    // Only a factory reset destroys data on a machine that has never run Longhorn.
+    const isHarmless = kind !== 'erase' && (await itemsFrom(context, node, IS_INSTALLED))?.[0] === false
+    return isHarmless ? null : unknownVolumesVeto(machine)
+  },
 })

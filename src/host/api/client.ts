@@ -11,9 +11,9 @@ import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { textLines } from '../base/files/text-lines.ts'
-import type { CommandIssuer } from '../state/core-driver.ts'
 import { errorSchema } from './answer-schemas.ts'
 import { DaemonApiError, NoDaemonError } from './errors.ts'
+import type { ApiIssuer } from './request-schemas.ts'
 import type { PartOf, Route, RouteTable } from './route.ts'
 import { orderRoute, ROUTES } from './routes.ts'
 
@@ -81,12 +81,27 @@ export function clientOver(way: DaemonTransport) {
     },
     recover: (era: Digest, operator: ClusterGeneration['operator']) =>
       methods.recover({ era, operator: inJson(operator) }),
-    order({ verb, ...rest }: Command, { who, why, operator, once }: CommandIssuer) {
+    order({ verb, ...rest }: Command, { who, why, operator, once, allowUnchecked }: ApiIssuer) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
-      return exchange(way, requestOf(route, body), route.answer)
+      return withOverride(allowUnchecked, (override) =>
+        exchange(way, requestOf(route, { ...body, ...override }), route.answer),
+      )
     },
+    reset: (allowUnchecked?: boolean) => withOverride(allowUnchecked, methods.reset),
   }
+}
+
+/** Daemons up to 0.3.0 reject `allowUnchecked`, and have no check that it would override. */
+function withOverride<T>(
+  allowUnchecked: boolean | undefined,
+  send: (override: object) => Promise<T>,
+): Promise<T> {
+  if (!allowUnchecked) return send({})
+  return send({ allowUnchecked }).catch((error: unknown) => {
+    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY') return send({})
+    throw error
+  })
 }
 
 const inJson = <Signed extends { readonly signature: Uint8Array }>(signed: Signed | null) =>

@@ -1,8 +1,10 @@
 /** Requests that several routes share, or that are too long for their row in routes.ts. */
+
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
 import { type Command, commandSchema } from '../../core/plan/commands.ts'
 import { LOG_LINES_MAX } from '../observe/journal/journal.ts'
+import type { CommandIssuer } from '../state/core-driver.ts'
 
 export const pathSchema = z.strictObject({
   path: z.string().regex(/^\//, 'must be an absolute path').max(4_096),
@@ -28,8 +30,13 @@ const signedSchema = z.strictObject({
 })
 export const generationSignatureSchema = signedSchema.omit({ index: true })
 
+/** Lets a machine leave although a feature cannot tell whether data would be lost. */
+export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
+export type ApiIssuer = CommandIssuer & z.infer<typeof overrideSchema>
+
 const orderSchema = z.looseObject({
   ...issuerSchema.shape,
+  ...overrideSchema.shape,
   operator: signedSchema.nullable().default(null),
   /** For commands that may arrive twice: a name, and the plan's index at the first try. */
   once: z
@@ -40,9 +47,17 @@ const orderSchema = z.looseObject({
 
 /** The verb's arguments stand in one object with who gives the command. */
 export const orderSchemaOf = (verb: Command['verb']) =>
-  orderSchema.transform(({ who, why, operator, once, ...rest }, context) => {
+  orderSchema.transform(({ who, why, operator, once, allowUnchecked, ...rest }, context) => {
     const command = commandSchema.safeParse({ ...rest, verb })
-    if (command.success) return { command: command.data, who, why, operator, ...(once && { once }) }
+    if (command.success)
+      return {
+        command: command.data,
+        who,
+        why,
+        operator,
+        ...(once && { once }),
+        ...(allowUnchecked && { allowUnchecked }),
+      }
     for (const { path, message } of command.error.issues) context.addIssue({ code: 'custom', path, message })
     return z.NEVER
   })

@@ -1,9 +1,11 @@
 /** The API routes of the base. Each feature declares its own routes in its api.ts. */
 
 import * as z from 'zod'
+import type { NodeId } from '../../core/base/ids.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/generations/survey.ts'
+import { DEPARTURE_KINDS } from '../../core/membership/vetoes.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
@@ -30,6 +32,7 @@ import {
   logsQuerySchema,
   nodeQuerySchema,
   orderSchemaOf,
+  overrideSchema,
   pathSchema,
   processSchema,
 } from './request-schemas.ts'
@@ -77,10 +80,18 @@ export const ROUTES = {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
   health: get('/v1/health', 'read', { answer: healthSchema }),
-  /** Warns about encrypted disks that depend on the members in `leaving`, a comma-separated list of IDs or names. */
-  diskWarnings: get('/v1/disks/warnings', 'read', {
+  /** Returns the features' warnings about the members in `leaving`, a comma-separated list of IDs or names. */
+  departureWarnings: get('/v1/departures/warnings', 'read', {
     request: z.object({ leaving: boundedText(4_096) }),
     answer: z.object({ warnings: z.array(z.string()) }),
+  }),
+  /** Says whether a feature would veto a machine's departure. The command itself is checked again. */
+  checkDeparture: post('/v1/departures/check', 'prepare', {
+    request: overrideSchema.extend({
+      kind: z.enum(DEPARTURE_KINDS),
+      node: boundedText(128).transform((id) => id as NodeId),
+    }),
+    answer: commandAnswerSchema,
   }),
   /** Lists Kubernetes' volumes, or gives null if no server can tell. */
   volumes: get('/v1/volumes', 'read', {
@@ -174,7 +185,7 @@ export const ROUTES = {
   /** This disk belongs to this machine. */
   adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
   /** The daemon stops what it runs, moves its state aside, answers, and exits. */
-  reset: post('/v1/commands/reset', 'machine', { answer: commandAnswerSchema }),
+  reset: post('/v1/commands/reset', 'machine', { request: overrideSchema, answer: commandAnswerSchema }),
   /** Stores a file for all machines. */
   takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
   /** The daemon's log, until the client leaves. */

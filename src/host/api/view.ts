@@ -8,8 +8,8 @@ import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
-import type { CommandIssuer } from '../state/core-driver.ts'
 import type { DaemonHandlers } from './handlers.ts'
+import type { ApiIssuer } from './request-schemas.ts'
 import type { AnswerOf, RequestOf } from './routes.ts'
 import type { BoundRoute } from './routing.ts'
 
@@ -32,7 +32,7 @@ export interface DaemonParts {
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   health(): Promise<ClusterHealth>
   /** Resolves in bounded time, when it is in the plan or will not be. */
-  order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
+  order(command: Command, by: ApiIssuer): Promise<CommandAnswer>
   cancelGuardedCommand(attempt: number): void
   endGuardedCommand(process: string, code: number): void
   readonly askPeer: AskPeer

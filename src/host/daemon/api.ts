@@ -1,6 +1,6 @@
 /** How people and programs reach this node: local socket, page and remote API. */
 
-import type { Command } from '../../core/plan/commands.ts'
+import { yes } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
   isOnAnotherMember,
@@ -24,6 +24,7 @@ import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Parts } from './parts.ts'
+import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
 /** @returns the socket's server. It outlives all other parts, as a reset is answered there. */
 export async function openApi(base: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
@@ -70,12 +71,11 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     async order(command, by) {
       const self = driver.status().nodes.find(({ id }) => id === base.identity.id)
-      const send = features.reduceRight(
-        (next, feature) => (given: Command) => feature.aroundCommand?.(given, by, next) ?? next(given),
-        (given: Command) => driver.command(withDowntime(given, by, config.os.acceptDowntime), by),
-      )
-      return architectureMismatch(command, self) ?? (await send(command))
+      const given = withDowntime(command, by, config.os.acceptDowntime)
+      return architectureMismatch(command, self) ?? (await sendThroughFeatures(features, driver, given, by))
     },
+    checkDeparture: async ({ allowUnchecked, ...departure }) =>
+      (await refusalToLeave(features, departure, allowUnchecked)) ?? yes('no feature objects'),
     image: async (wanted, signal) => withRefusal((await parts.slots).offer(wanted, signal)),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)
@@ -100,14 +100,14 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     endGuardedCommand: errands.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
-    diskWarnings: async ({ leaving }) => ({
+    departureWarnings: async ({ leaving }) => ({
       warnings: (
         await Promise.all(features.map((each) => each.departureWarnings?.(leaving.split(',')) ?? []))
       ).flat(),
     }),
     adopt: () => adoptDisk(driver),
-    reset: async () =>
-      (await Promise.all(features.map((each) => each.refusalToReset?.()))).find(Boolean) ??
+    reset: async ({ allowUnchecked }) =>
+      (await refusalToLeave(features, { kind: 'reset', node: base.identity.id }, allowUnchecked)) ??
       resetMachine(driver, config.stateDirectory, async () => {
         keep.isOn = false
         await opened.disposeAsync()

@@ -4,6 +4,7 @@ import type { NodeConfig } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
@@ -64,9 +65,8 @@ export interface Feature extends FeatureHooks {
   readonly peerCalls?: readonly PeerCallHandler[]
   join?(network: Network): Promise<void>
   metrics?(): readonly FeatureGauge[]
-  refusalToReset?(): Promise<CommandAnswer | null>
-  beforeReboot?(signal: AbortSignal): Promise<void>
-  departureWarnings?(leaving: readonly string[]): Promise<string[]>
+  /** Returns why a machine must not leave or reboot now, or null. Only this machine is asked about its own reboot. */
+  veto?(disruption: Disruption, signal: AbortSignal): Promise<Veto | null>
 }
 
 /** The points at which the base uses a feature, if there is one. */
@@ -77,6 +77,8 @@ interface FeatureHooks {
     by: CommandIssuer,
     send: (command: Command) => Promise<CommandAnswer>,
   ): Promise<CommandAnswer>
+  /** Returns warnings to show before the user confirms that these members leave. */
+  departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Runs before a rollout changes its first server. */
   beforeRollout?(rollout: string): Promise<void>
   /** Throws a SlotError to reject a system image before it is staged. */

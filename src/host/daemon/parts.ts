@@ -37,6 +37,7 @@ import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
+import { requireRebootAllowed } from './vetoes.ts'
 
 export interface MeshParts {
   readonly mesh: Mesh
@@ -208,14 +209,13 @@ export interface SystemParts {
 }
 
 export function startSystemParts(
-  { config, report, core, durable, damaged, redactor, opened, problems, features }: DaemonContext,
+  { config, report, core, durable, damaged, redactor, opened, problems, features, identity }: DaemonContext,
   { content }: FileParts,
   distribution: Distribution,
   serving: Serving,
 ): SystemParts {
-  const beforeReboot = async (signal: AbortSignal): Promise<void> => {
-    for (const feature of features) await feature.beforeReboot?.(signal)
-  }
+  const beforeReboot = (signal: AbortSignal): Promise<void> =>
+    requireRebootAllowed(features, identity.id, signal)
   const drainer: NodeDrainer = {
     drain: async (signal) => {
       await beforeReboot(signal)

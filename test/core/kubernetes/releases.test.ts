@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { etcdError, type Feature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
+import { etcdError, type ReleaseFeature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
 
 describe('a release', () => {
-  it.each<[Feature, string | null, boolean]>([
+  it.each<[ReleaseFeature, string | null, boolean]>([
     ['token-rotation', 'v1.21.3+k3s1', false],
     ['token-rotation', 'v1.25.14+k3s1', false],
     ['token-rotation', 'v1.25.15+k3s1', true],

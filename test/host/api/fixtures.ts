@@ -23,7 +23,7 @@ import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
 import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
 import type { BoundRoute, Handlers } from '../../../src/host/api/routing.ts'
-import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { bindRoutes, errorResponse } from '../../../src/host/api/routing.ts'
 import type {
   DaemonView,
   ImageAnswer,
@@ -349,7 +349,11 @@ export class FakeDaemon implements DaemonView {
     return Promise.reject(new PeerCallError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
   }
 
-  diskWarnings: DaemonView['diskWarnings'] = () => ({ warnings: [] })
+  departureWarnings: DaemonView['departureWarnings'] = () => ({ warnings: [] })
+
+  /** Like a daemon of 0.3.0, which lacks the route. */
+  checkDeparture: DaemonView['checkDeparture'] = () =>
+    errorResponse(404, { code: 'MUSTER_E_API_NOT_FOUND', message: 'no such endpoint', hint: '' })
 
   prepareResetOf: Parameters<typeof factoryResetRoutes>[1] = async () => ({ ok: true, way: 'muster' })
 

@@ -2,6 +2,8 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
+import { joinNames } from '../../base/join-names.ts'
+import type { Veto } from '../../membership/vetoes.ts'
 import type { AppWarnings } from '../health.ts'
 
 export const volumeSchema = z.object({
@@ -68,13 +70,27 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
   ]
 }
 
-/** Returns the volumes for which `machine` is the only reachable machine with a healthy replica. */
-export const lastReplicasOn = (
+/** Objects if `machine` is the only one of `alive` with a healthy replica of a volume. */
+export function lastReplicaVeto(
   volumes: readonly Volume[],
   machine: string,
   alive: readonly string[],
-): Volume[] =>
-  volumes.filter(({ replicas = [] }) => alive.filter((name) => replicas.includes(name)).join() === machine)
+): Veto | null {
+  const last = volumes.filter(
+    ({ replicas = [] }) => alive.filter((name) => replicas.includes(name)).join() === machine,
+  )
+  if (last.length === 0) return null
+  return {
+    message: `${machine} has the last good replica of ${joinNames(last.map(({ claim, name }) => claim ?? name))}`,
+    hint: `wait until Longhorn has rebuilt another replica, or have it move the replicas: \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`; or delete claims that you no longer need`,
+  }
+}
+
+export const unknownVolumesVeto = (machine: string): Veto => ({
+  isUnknown: true,
+  message: `Kubernetes does not answer, so muster cannot tell whether ${machine} has the only copy of a volume`,
+  hint: 'try again when `muster status` shows a ready server',
+})
 
 export function restoreLines(volumes: readonly Volume[], backupAt: number): string[] {
   const older = volumes.filter(({ createdAt }) => createdAt <= backupAt)

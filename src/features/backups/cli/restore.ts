@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { volumeLines, warnOfVolumes } from '../../../cli/framework/affected-volumes.ts'
+import { volumeLines } from '../../../cli/framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -88,7 +88,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
   const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
-  if (options.yes === true) warnOfVolumes(volumes, context)
+  if (options.yes === true) for (const line of volumes) context.remark(line)
   const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })

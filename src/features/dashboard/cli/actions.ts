@@ -72,9 +72,16 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        await departureEffects(departure, words, options, context),
+        // The form has the checkbox for the override, so the form must also open if a check cannot tell.
+        await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
-      carryOut: (by) => confirmAndSend(command(words, chosen), null, by, context),
+      carryOut: (by) =>
+        confirmAndSend(
+          command(words, chosen),
+          null,
+          { ...by, allowUnchecked: chosen.has('allow-unchecked') },
+          context,
+        ),
     }
   },
 })

@@ -1,8 +1,9 @@
 /** Who could not start now, or after a machine has left. */
+
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type CommandAnswer, no } from '../../../core/plan/commands.ts'
+import type { Veto } from '../../../core/membership/vetoes.ts'
 import { isTang } from './unlock-servers.ts'
 
 const text = z.string().max(1_024)
@@ -70,7 +71,7 @@ export interface AskedMachine {
 }
 
 /** Only if the step makes it worse: a machine that is dead can always be removed. @param rest those that stay */
-export function lockOutRefusal(leaver: AskedMachine, rest: readonly AskedMachine[]): CommandAnswer | null {
+export function lockOutRefusal(leaver: AskedMachine, rest: readonly AskedMachine[]): Veto | null {
   const needsLeaver = ({ id, report }: AskedMachine): boolean => {
     const opens = (keeper: AskedMachine): boolean =>
       keeper.keeps?.includes(id) === true &&
@@ -80,10 +81,10 @@ export function lockOutRefusal(leaver: AskedMachine, rest: readonly AskedMachine
   }
   const stranded = rest.filter(needsLeaver).map(({ name }) => name)
   if (stranded.length === 0) return null
-  return no(
-    `without ${leaver.name}, nothing that answers now would open the disk of ${joinNames(stranded)}`,
-    'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
-  )
+  return {
+    message: `without ${leaver.name}, nothing that answers now would open the disk of ${joinNames(stranded)}`,
+    hint: 'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
+  }
 }
 
 export type DiskState = DiskReport | 'unencrypted' | 'unknown'

@@ -2,8 +2,6 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Command as CliCommand } from 'commander'
-import { diskLines } from '../../../cli/framework/affected-disks.ts'
-import { refuseLastReplicas, volumeLines } from '../../../cli/framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -15,6 +13,7 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
+import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from '../../../cli/framework/departure.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
@@ -22,8 +21,8 @@ import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { has } from '../../../core/base/levels.ts'
 import { oldResetReason } from '../../../core/old-formats/plan.ts'
-import { departureLines } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
+import { hasKubernetes } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { FACTORY_RESET_ROUTES } from '../api.ts'
 
@@ -43,6 +42,7 @@ export function addNodeReset(node: CliCommand, context: Context): void {
     .summary('erase a machine’s data, and let it join as a new one')
     .description('A factory reset: the machine leaves the cluster, erases its data, and joins as a new one.')
     .argument('<node>', 'its name, or the beginning of its ID')
+    .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .addHelpText('after', HELP)
     .action((word: string, options: CommandOptions) => reset(word, options, context))
 }
@@ -63,12 +63,10 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     )
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
-  const volumes = await volumeLines(client, status, (all) => {
-    refuseLastReplicas(all, name, status)
-    const lines = departureLines(all, name, 'erase')
-    return lines.length > 0 ? lines : ['Kubernetes knows no volume that only this machine has.']
-  })
-  const effects = [...volumes, ...(await diskLines(client, [id]))]
+  const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
+  if (volumes.length === 0 && hasKubernetes(status))
+    volumes.push('Kubernetes knows no volume that only this machine has.')
+  const effects = [...volumes, ...(await featureWarnings(client, [id]))]
   if (options.yes === true) for (const line of effects) context.remark(line)
   else {
     const question = [

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type Feature, releasesWith } from '../../../core/kubernetes/releases.ts'
+import { type ReleaseFeature, releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
@@ -20,7 +20,7 @@ export async function k0sWarnings(
 ): Promise<HostProblem[]> {
   const { role, settings } = order
   const { machine, version } = context
-  const wanted: readonly (readonly [isNeeded: boolean, feature: Feature, cannot: string])[] = [
+  const wanted: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
     [true, 'settings', 'does not know the settings that muster gives it, and does not start'],
     [
       machine.isTunnel,

@@ -1,0 +1,49 @@
+/** Shows what a machine's departure would do, before the user confirms it. The daemon decides whether it may leave. */
+
+import { departureRefusal } from '../../core/membership/vetoes.ts'
+import type { CommandAnswer } from '../../core/plan/commands.ts'
+import type { Departure } from '../../core/status/apps/volumes.ts'
+import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
+import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
+import { hasKubernetes } from '../../core/status/status.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { plain } from '../terminal/plain.ts'
+import { nullIfUnanswered, VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { CliError } from './errors.ts'
+
+export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
+
+const UNKNOWN =
+  'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
+
+/** @param leaving IDs or names of members */
+export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
+  if (leaving.length === 0) return []
+  const answer = await client.departureWarnings({ leaving: leaving.join(',') }).catch(nullIfUnanswered)
+  return answer?.warnings.map(plain) ?? [UNKNOWN]
+}
+
+/** Returns lines about the machine's volumes. @throws CliError if the daemon would refuse the departure */
+export async function previewDeparture(
+  client: DaemonClient,
+  status: StatusDocument,
+  kind: Departure,
+  { id, name }: Pick<StatusNode, 'id' | 'name'>,
+  allowUnchecked = false,
+): Promise<string[]> {
+  const volumes = hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []
+  if (kind !== 'revoke') {
+    // Daemons up to 0.3.0 lack the route, and rely on the CLI to protect the last replica.
+    const checkHere = (): CommandAnswer | null => {
+      const alive = status.nodes.flatMap((node) => (node.alive && node.role !== 'pending' ? node.name : []))
+      const veto = volumes
+        ? lastReplicaVeto(volumes, name, alive)
+        : kind === 'erase' && unknownVolumesVeto(name)
+      return departureRefusal(veto ? [veto] : [], allowUnchecked)
+    }
+    const answer =
+      (await client.checkDeparture({ kind, node: id, allowUnchecked }).catch(nullIfUnanswered)) ?? checkHere()
+    if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
+  }
+  return volumes === null ? [VOLUMES_UNKNOWN] : departureLines(volumes, name, kind)
+}

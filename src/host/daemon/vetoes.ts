@@ -1,0 +1,73 @@
+/** Asks every feature before a machine leaves or reboots. The CLI, the API, the dashboard and rollouts all end here. */
+
+import { aborted } from 'node:util'
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
+import { departureKindOf, departureRefusal } from '../../core/membership/vetoes.ts'
+import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { ApiIssuer } from '../api/request-schemas.ts'
+import { DrainError } from '../distribution/node-drainer.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+import type { Feature } from './feature.ts'
+
+/** A client waits twice this long for a command. */
+const DEPARTURE_CHECK_MS = 60_000
+
+/** A feature that throws, or has not answered when the signal aborts, counts as unable to tell. */
+async function collectVetoes(
+  features: readonly Feature[],
+  disruption: Disruption,
+  signal: AbortSignal,
+): Promise<Veto[]> {
+  const ended = aborted(signal, signal)
+  const vetoes = features.map(async (feature): Promise<Veto | []> => {
+    try {
+      const veto = await Promise.race([feature.veto?.(disruption, signal), ended])
+      if (!veto) signal.throwIfAborted()
+      return veto || []
+    } catch (error) {
+      return { isUnknown: true, message: `a safety check failed: ${errorText(error)}`, hint: 'try again' }
+    }
+  })
+  return (await Promise.all(vetoes)).flat()
+}
+
+/** Returns null if the machine may leave. */
+export const refusalToLeave = async (
+  features: readonly Feature[],
+  departure: Disruption,
+  allowUnchecked = false,
+): Promise<CommandAnswer | null> =>
+  departureRefusal(
+    await collectVetoes(features, departure, AbortSignal.timeout(DEPARTURE_CHECK_MS)),
+    allowUnchecked,
+  )
+
+/** @throws DrainError if this machine must stay up */
+export async function requireRebootAllowed(
+  features: readonly Feature[],
+  node: NodeId,
+  signal: AbortSignal,
+): Promise<void> {
+  const [veto] = await collectVetoes(features, { kind: 'reboot', node }, signal)
+  signal.throwIfAborted()
+  if (veto !== undefined) throw new DrainError(veto.message, veto.hint)
+}
+
+/** Sends a cluster command through the features' vetoes and `aroundCommand` hooks. */
+export async function sendThroughFeatures(
+  features: readonly Feature[],
+  driver: Pick<CoreDriver, 'targetsOf' | 'command'>,
+  command: Command,
+  { allowUnchecked, ...by }: ApiIssuer,
+): Promise<CommandAnswer> {
+  const kind = departureKindOf(command, by.why)
+  const [node] = driver.targetsOf(command)
+  const refusal = kind && node && (await refusalToLeave(features, { kind, node }, allowUnchecked))
+  const send = features.reduceRight(
+    (next, feature) => (given: Command) => feature.aroundCommand?.(given, by, next) ?? next(given),
+    (given: Command) => driver.command(given, by),
+  )
+  return refusal || (await send(command))
+}

@@ -1,0 +1,110 @@
+/** Longhorn's last replica, through the real API server, the daemon's vetoes and the real feature. */
+
+import { Readable } from 'node:stream'
+import { beforeEach, expect, it } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import { oldResetReason } from '../../../src/core/old-formats/plan.ts'
+import type { Command } from '../../../src/core/plan/commands.ts'
+import { yes } from '../../../src/core/plan/commands.ts'
+import { longhornFeature } from '../../../src/features/longhorn/feature.ts'
+import { connectTo } from '../../../src/host/api/client.ts'
+import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
+import type { Feature, FeatureContext } from '../../../src/host/daemon/feature.ts'
+import { refusalToLeave, requireRebootAllowed, sendThroughFeatures } from '../../../src/host/daemon/vetoes.ts'
+import { DrainError } from '../../../src/host/distribution/node-drainer.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { run } from '../../cli/run.ts'
+import { node } from '../../host/api/fixtures.ts'
+
+const lab = useDaemon()
+const RACK_2 = node(1).id as NodeId
+const REMOVE = { verb: 'remove', node: 'rack-2' } as const
+const ERASE = { ...REMOVE, reset: '0123abcd' }
+const REPLACE = { verb: 'replace', old: 'rack-2', new: 'rack-4' } as const
+
+let answers: Record<string, unknown[]>
+let sent: Command[]
+let features: Feature[]
+
+const replicasOn = (...replicas: string[]) => {
+  answers.volumes = [{ name: 'pvc-1', claim: 'shop/till', machine: null, path: null, createdAt: 0, replicas }]
+}
+const post = (command: Command, more: Partial<ApiIssuer> = {}) =>
+  connectTo(lab().socket).order(command, { who: 'script', why: null, operator: null, ...more })
+
+beforeEach(async () => {
+  const { daemon } = lab()
+  answers = {}
+  sent = []
+  daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+  daemon.askPeer = async (_, { about }) => Readable.from(answers[about] ?? expect.unreachable())
+  const driver = {
+    plan: () => null,
+    targetsOf: () => [RACK_2],
+    command: async (command: Command) => yes(String(sent.push(command))),
+  }
+  const longhorn = longhornFeature({
+    self: node(0).id,
+    driver,
+    ask: daemon.askPeer,
+    status: () => daemon.current,
+    members: () => daemon.current.nodes,
+    settings: () => ({ distribution: 'k3s' }),
+    datastore: { facts: () => ({ running: false }) },
+  } as unknown as FeatureContext)
+  features = [{}, longhorn]
+  daemon.order = (command, by) => sendThroughFeatures(features, driver, command, by)
+  daemon.checkDeparture = async (request) =>
+    (await refusalToLeave(features, request, request.allowUnchecked)) ?? yes('')
+  await lab().start()
+  return () => longhorn.stop?.()
+})
+
+it.each([REMOVE, REPLACE, ERASE])(
+  'the API refuses %j for the last replica, even with the override',
+  async (command) => {
+    replicasOn('rack-2', 'removed-long-ago')
+    expect((await post(command, { allowUnchecked: true })).message).toContain(
+      'last good replica of shop/till',
+    )
+    expect(sent).toEqual([])
+    replicasOn('rack-2', 'rack-3')
+    await post(command)
+    expect(sent).toEqual([command])
+  },
+)
+
+it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
+  'node %s needs --allow-unchecked while Kubernetes does not answer',
+  async (line) => {
+    answers.longhorn = [true]
+    const words = ['node', ...line.split(' '), '--yes', '--socket', lab().socket]
+    expect(await run(words)).toMatchObject({ code: 1, stderr: expect.stringContaining('--allow-unchecked') })
+    expect(sent).toEqual([])
+    expect([(await run([...words, '--allow-unchecked'])).code, sent.length]).toEqual([0, 1])
+  },
+)
+
+it('without Kubernetes, a machine that never ran Longhorn can be removed but not erased', async () => {
+  await post(REMOVE)
+  answers.longhorn = [false]
+  await post(ERASE)
+  await post(REMOVE, { why: oldResetReason('0123abcd') })
+  expect(sent).toEqual([])
+  expect((await post(REMOVE)).ok).toBe(true)
+})
+
+it('a stolen machine can be revoked, and an unreachable one removed, with the last replica', async () => {
+  replicasOn('rack-2')
+  expect((await post({ verb: 'revoke', node: 'rack-2' })).ok).toBe(true)
+  lab().daemon.current = { ...lab().daemon.current, nodes: [node(0), node(1, { alive: false })] }
+  expect([(await post(REMOVE)).ok, (await post(ERASE)).ok]).toEqual([true, false])
+})
+
+it('a feature whose check throws stops a departure and a reboot', async () => {
+  features = [{ veto: () => Promise.reject(new Error('disk error')) }]
+  expect(await post(REMOVE)).toMatchObject({ ok: false, message: expect.stringContaining('disk error') })
+  await expect(requireRebootAllowed(features, RACK_2, new AbortController().signal)).rejects.toThrow(
+    DrainError,
+  )
+})
