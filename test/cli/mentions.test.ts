@@ -33,7 +33,10 @@ const examplesIn = (text: string): string[] =>
 const helpExamples = (text: string): string[] => (text.includes('\nExamples:') ? examplesIn(text) : [])
 
 const codeIn = (page: string): string =>
-  [...page.matchAll(/^```(?:sh|text)?\n([\s\S]*?)^```/gm)].map(([, code = '']) => code).join('\n')
+  [...page.matchAll(/^( *)```(\w*)\n([\s\S]*?)^\1```/gm)]
+    .filter(([, , language = '']) => ['', 'sh', 'text'].includes(language))
+    .map(([, , , code = '']) => code.replace(/^ +/gm, ''))
+    .join('\n')
 
 const helps = new Map<string, Promise<string>>()
 /** Of a verb that does not exist: its group's help, or nothing. */
