@@ -90,7 +90,7 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     await write(agent, 'stale')
     await cluster.lab.powerOff(agent)
     await expect.poll(till, SOON).toMatchObject({ isAlive: false })
-    expect((await tries('volume move till --yes')).stderr).toContain('which is silent')
+    expect((await tries('volume move till --yes')).stderr).toContain('which is unreachable')
     await muster('volume restore till --yes')
     expect([await books(server), (await till()).machine]).toEqual(['wednesday', server.name])
     await comeBack(agent)

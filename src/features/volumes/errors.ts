@@ -1,6 +1,6 @@
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
-import type { Fault } from './core/record.ts'
+import type { Reason } from './core/record.ts'
 
 export class VolumeError extends HintedError {
   override readonly name: string = 'VolumeError'
@@ -15,7 +15,7 @@ export class Misfit extends Error {
   override readonly name = 'Misfit'
 }
 
-export const errorOf = (error: unknown): Fault => ({
+export const errorOf = (error: unknown): Reason => ({
   message: errorText(error).slice(0, 1_000),
   hint: error instanceof HintedError ? error.hint : 'see `muster status` and `muster logs`, and try again',
 })

@@ -40,7 +40,7 @@ function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
     yield ['muster_volume_backup_timestamp_seconds', 'The oldest of the volumes’ newest backups', oldest]
 }
 
-/** Kubernetes, restic and other machines take part, and a person should read whatever they say. */
+/** Turns any error into an API response, so that operators see what Kubernetes, restic or a peer reported. */
 const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
   work.then(
     (fields) => ({ ok: true as const, ...fields }),

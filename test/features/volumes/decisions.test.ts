@@ -3,10 +3,10 @@ import { backupServerOf, homeFor, nextJob } from '../../../src/features/volumes/
 import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
 import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import {
+  type ClusterView,
   type LocalVolume,
   type Order,
   recordSchema,
-  type Site,
   type VolumeRecord,
 } from '../../../src/features/volumes/core/record.ts'
 import {
@@ -19,7 +19,7 @@ const HOUR = 3_600_000
 const NOW = Date.UTC(2026, 11, 20, 12)
 
 /** a, b and c are servers, and d is an agent. */
-const site = (self: string, silent = '', more: Partial<Site> = {}): Site => ({
+const view = (self: string, silent = '', more: Partial<ClusterView> = {}): ClusterView => ({
   cluster: 'ours',
   self,
   isLeader: self === 'a',
@@ -57,10 +57,10 @@ const savedAgo = (hours: number, misfit: string | null = null): Partial<VolumeRe
     misfit,
   },
 })
-const jobs = (volume: LocalVolume, silent = '', more: Partial<Site> = {}): string =>
+const jobs = (volume: LocalVolume, silent = '', more: Partial<ClusterView> = {}): string =>
   [...'abc']
     .flatMap((self) => {
-      const job = silent.includes(self) ? null : nextJob(volume, site(self, silent, more))
+      const job = silent.includes(self) ? null : nextJob(volume, view(self, silent, more))
       return job === null ? [] : `${self}: ${job}`
     })
     .join(', ')
@@ -77,14 +77,14 @@ describe('a backup', () => {
 
   it('goes where the last one went while that server lives, and to its own machine only as the last resort', () => {
     expect(
-      ['', 'b', 'ab'].map((silent) => backupServerOf(on('c', savedAgo(1)), site('c', silent))?.id),
+      ['', 'b', 'ab'].map((silent) => backupServerOf(on('c', savedAgo(1)), view('c', silent))?.id),
     ).toEqual(['b', 'a', 'c'])
   })
 
   it('goes to a witness only while no other server can take it', () => {
     const keeper = (silent: string) => {
-      const machines = site('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
-      return backupServerOf(on('a', savedAgo(1)), site('a', silent, { machines }))?.id
+      const machines = view('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
+      return backupServerOf(on('a', savedAgo(1)), view('a', silent, { machines }))?.id
     }
     expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
   })
@@ -205,13 +205,13 @@ describe('of many backups', () => {
 })
 
 it('problems name their cure, and go with it', () => {
-  const codes = (volume: LocalVolume, more: Partial<Site> = {}) =>
-    volumeProblems([volume], site('a', '', more)).map(({ code }) => code)
+  const codes = (volume: LocalVolume, more: Partial<ClusterView> = {}) =>
+    volumeProblems([volume], view('a', '', more)).map(({ code }) => code)
   expect([codes(on('d', savedAgo(1.6))), codes(on('d', savedAgo(1.4)))]).toEqual([
     ['volume.late.shop/till'],
     [],
   ])
-  expect(volumeProblems([on('d', savedAgo(2))], site('a', 'd'))[0]?.hint).toContain(
+  expect(volumeProblems([on('d', savedAgo(2))], view('a', 'd'))[0]?.hint).toContain(
     'muster volume restore shop/till',
   )
   const unfit = savedAgo(0, 'it is too large')
@@ -232,5 +232,5 @@ it('problems name their cure, and go with it', () => {
   expect(saved({ copies: [{ ...copy, damage: 'rot' }] })).toEqual(['volume.damaged.shop/till'])
   expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
   expect(codes(on('d', null, { [HOW]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
-  expect(volumeProblems([], site('a', '', { everyMs: null }))).toEqual([])
+  expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })

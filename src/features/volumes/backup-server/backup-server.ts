@@ -1,35 +1,43 @@
-/** What a server works with when it looks after volumes. */
+/** Defines the dependencies of volume jobs. The daemon provides real ones, and the simulator provides fakes. */
 
+import type { Clock } from '../../../host/base/clock.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
 import { type Call, Unanswered } from '../calls.ts'
-import { type Machine, machineCalled, type Site } from '../core/record.ts'
+import { type ClusterView, type Machine, machineCalled } from '../core/record.ts'
 import type { Container } from '../kubernetes/exec.ts'
+import { copySnapshots, forgetAndPrune, listSnapshots, readBack } from '../restic.ts'
+import { requireRoom, withinRoom } from '../room.ts'
 import type { Pace } from '../tools.ts'
+import { lend } from './rest-server.ts'
 import type { Store } from './stores.ts'
 
+export const TOOLS = { copySnapshots, forgetAndPrune, lend, listSnapshots, readBack, requireRoom, withinRoom }
+
 export interface BackupServer {
-  readonly api: Pick<KubernetesApi, 'request' | 'delete' | 'nodes'>
+  readonly tools: typeof TOOLS
+  readonly clock: Clock
+  readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
   readonly call: Call
-  /** This server's disk. */
+  /** The store on this server's own disk. */
   readonly own: Store
   readonly external: readonly Store[]
   readonly log: WriteLog
-  site(): Site
+  view(): ClusterView
   /** This server's address in the mesh. */
   host(): string
-  /** The cluster's key, from which the passwords of all repositories follow. */
+  /** Returns the cluster's key, from which all repository passwords are derived. */
   key(): Promise<string>
   exec(container: Container, command: string, signal: AbortSignal): Promise<void>
 }
 
 export interface Work extends Pace {
-  /** Tells a person who follows it what is going on. */
-  say(progress: string): void
+  /** Sets the progress text that the CLI shows. */
+  report(progress: string): void
 }
 
-export function livingMachine({ site }: BackupServer, name: string): Machine {
-  const machine = machineCalled(site(), name)
+export function livingMachine({ view }: BackupServer, name: string): Machine {
+  const machine = machineCalled(view(), name)
   if (!machine?.alive) throw new Unanswered(name)
   return machine
 }

@@ -1,7 +1,7 @@
 /**
- * Lends one repository to one run of restic on another machine, by restic's REST protocol. The address has a secret,
- * and is gone afterwards. The borrower can delete and overwrite nothing. rest-server does much the same, but Debian 12
- * lacks it, and it would keep the snapshot of a run that failed.
+ * Serves one repository to one restic run on another machine, over restic's REST protocol. The URL contains a one-time
+ * secret, and the client can neither delete nor overwrite. restic's own rest-server is missing from Debian 12, and would
+ * keep the snapshot of a failed run.
  */
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 import { once } from 'node:events'
@@ -26,10 +26,10 @@ export interface Terms {
 
 const PATH = /^\/(?:config|(data|index|keys|locks|snapshots)\/([0-9a-f]{64})?)$/
 const LIST_TYPE = 'application/vnd.x.restic.rest.v2'
-/** restic opens five. */
+/** restic opens five connections. */
 const CONNECTIONS_MAX = 32
 
-/** @returns what the job gave, and the ID of the snapshot that it wrote. That is stored only if the job succeeds */
+/** Serves the repository while `job` runs. Returns the job's result and its snapshot, which is stored only on success. */
 export async function lend<T>(
   repository: Repository,
   terms: Terms,
@@ -37,12 +37,12 @@ export async function lend<T>(
 ): Promise<{ given: T; snapshot: string | null }> {
   const loan = new Loan(repository.address, terms)
   const failed = new AbortController()
-  // A file may take long on a slow line.
+  // An upload may take long on a slow connection.
   const server = createServer({ requestTimeout: 0 }, (request, response) => {
     loan.answer(request, response).then(
       (status) => status === null || response.writeHead(status).end(),
       (error: unknown) => {
-        // restic would try again for a quarter of an hour.
+        // Abort the job, because restic would retry for 15 minutes.
         if (error instanceof NoRoom) failed.abort(error)
         response.destroy()
       },
@@ -74,7 +74,7 @@ class Loan {
   readonly #terms: Terms
   #snapshot: { readonly id: string; readonly part: string } | null = null
   #bytes = 0
-  /** Of files that are on their way, and may not have taken their room yet. */
+  /** The total size of uploads in progress, which the free space does not reflect yet. */
   #promisedBytes = 0
 
   constructor(directory: string, terms: Terms) {
@@ -83,7 +83,7 @@ class Loan {
     this.parts = join(directory, 'parts')
   }
 
-  /** @returns the status to answer with, or null if it has answered */
+  /** Handles a request. Returns the HTTP status to send, or null if the response has been sent. */
   async answer(request: IncomingMessage, response: ServerResponse): Promise<number | null> {
     const { method, url = '', headers } = request
     if (
@@ -96,7 +96,7 @@ class Loan {
       return type !== undefined && id === undefined
         ? await this.#list(type, response)
         : await this.#send(this.#pathOf(type ?? 'config', id ?? ''), request, response)
-    // The keeper does one thing at a time with a repository. So no lock is stored, and a dead run leaves none.
+    // The server runs one job per repository, so locks are not stored, and a crashed run leaves no stale lock.
     if (type === 'locks') return 200
     if (
       method !== 'POST' ||
@@ -167,7 +167,7 @@ class Loan {
     } finally {
       this.#promisedBytes -= bytes
     }
-    // A file is named by its checksum, so one that exists can only be replaced by itself.
+    // Files are named by their checksum, so an upload cannot change an existing file.
     if (hash.digest('hex') !== id) return 400
     if (type === 'snapshots') this.#snapshot = { id, part }
     else await this.#store(part, this.#pathOf(type, id))

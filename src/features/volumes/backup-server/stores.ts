@@ -17,7 +17,7 @@ import { type Pace, removeTree } from '../tools.ts'
 
 export interface Store {
   readonly kind: Found['store']
-  /** For people. */
+  /** The store's display name. */
   place(): string
   /** Null if the claim has no repository here. @throws if the store cannot be reached */
   find(key: string, claim: string): Promise<Repository | null>
@@ -25,18 +25,18 @@ export interface Store {
 }
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
-/** A machine learns those of its own volumes only. People compute it with sha256sum (docs/volumes.md). */
+/** Each claim has its own password, so an agent can read only its own volumes. docs/volumes.md documents the formula. */
 const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${key}`)
 const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
 
-/** @param root must exist: below a missing mount we would fill the wrong disk */
+/** @param root is never created, because with a missing mount that would fill the wrong disk */
 export function directoryStore(kind: 'server' | 'folder', root: string, place: () => string): Store {
   const at = (key: string, claim: string): Repository => ({
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
   })
   const find: Store['find'] = async (key, claim) => {
-    // Not a synchronous call: a share may hang.
+    // This call must be asynchronous, because a network share may hang.
     if ((await stat(root).catch(() => null)) === null)
       throw new VolumeError(`${root} does not exist`, 'make that folder, or mount its disk')
     return existsSync(at(key, claim).address) ? at(key, claim) : null
@@ -50,7 +50,7 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
       if ((await find(key, claim)) !== null) return repository
       await requireRestic(pace)
       await requireRoom(root, 0, 'backup')
-      // restic can neither use nor make again one that is half made. No claim has such a name.
+      // restic cannot use or re-create a half-initialised repository, so create it under a name that no claim can have.
       const part = `${repository.address}_`
       await removeTree(part)
       await makeDirectoryDurably(part)
@@ -69,7 +69,7 @@ export function bucketStore(options: S3Options): Store {
     const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
       `${pathOf(key, claim)}/config`,
     )
-    // With keys in its variables, restic looks for them nowhere else, such as at a cloud's metadata address.
+    // With credentials in its environment, restic does not look for them at a cloud's metadata address.
     const { id, secret, sessionToken } = readKeys(credentialsFile)
     const repository: Repository = {
       address: `s3:${endpoint}/${bucket}/${prefix}${pathOf(key, claim)}`,

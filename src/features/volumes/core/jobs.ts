@@ -1,32 +1,39 @@
-/** What a server does next about a volume, and where volumes and their backups go. */
-import { awaitsRecovery, isAlive, type LocalVolume, type Machine, type Order, type Site } from './record.ts'
+/** Decides a server's next job for a volume, and where volumes and their backups are placed. */
+import {
+  awaitsRecovery,
+  type ClusterView,
+  isAlive,
+  type LocalVolume,
+  type Machine,
+  type Order,
+} from './record.ts'
 
 export type Job = 'back up' | 'retire' | 'recover' | 'carry out' | 'finish' | 'undo'
 
 /** A server that works on an order says so every few seconds. */
 const ORDER_SILENCE_MS = 120_000
-/** Each attempt may pause the app. */
+/** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_MS = 5 * 60_000
-/** An app waits for it. */
+/** The delay before a failed recovery is retried. It is short, because the app is down. */
 const RECOVERY_RETRY_MS = 15_000
 
-/** For a volume on which this server is not working already. */
-export function nextJob(volume: LocalVolume, site: Site): Job | null {
+/** Returns the job that this server should start, given that it runs no job for the volume yet. */
+export function nextJob(volume: LocalVolume, view: ClusterView): Job | null {
   const { record, machine, policy } = volume
-  if (record?.order) return jobOfOrder(record.order, site)
-  // A time in the future, from a clock that was wrong, must not put anything off.
-  const restedMs = Math.abs(site.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
-  if (awaitsRecovery(volume, site)) return site.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
-  if (backupServerOf(volume, site)?.id !== site.self) return null
-  if (site.everyMs && policy.method !== null && isAlive(site, machine)) {
-    const isKept = site.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
-    const restMs = isKept && record?.fault === null ? site.everyMs : Math.min(site.everyMs, RETRY_MS)
+  if (record?.order) return jobOfOrder(record.order, view)
+  // A timestamp from a clock that ran ahead must not postpone a job.
+  const restedMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
+  if (awaitsRecovery(volume, view)) return view.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
+  if (backupServerOf(volume, view)?.id !== view.self) return null
+  if (view.everyMs && policy.method !== null && isAlive(view, machine)) {
+    const isKept = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
+    const restMs = isKept && record?.fault === null ? view.everyMs : Math.min(view.everyMs, RETRY_MS)
     if (restedMs >= restMs) return 'back up'
   }
-  return record?.left.some((name) => isAlive(site, name)) ? 'retire' : null
+  return record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
-function jobOfOrder({ by, at, step }: Order, { self, machines, now }: Site): Job | null {
+function jobOfOrder({ by, at, step }: Order, { self, machines, now }: ClusterView): Job | null {
   const isFresh = Math.abs(now - at) < ORDER_SILENCE_MS
   if (by !== self && isFresh && machines.some(({ id, alive }) => id === by && alive)) return null
   if (step === 'swap' || step === 'bind') return 'finish'
@@ -39,7 +46,7 @@ function jobOfOrder({ by, at, step }: Order, { self, machines, now }: Site): Job
  * machine, which spreads the backups as the volumes are spread. A tainted server comes after the others, and
  * that machine itself is the last resort.
  */
-export function backupServerOf({ machine, record }: LocalVolume, { machines }: Site): Machine | null {
+export function backupServerOf({ machine, record }: LocalVolume, { machines }: ClusterView): Machine | null {
   const servers = machines.filter(({ isServer, alive, isReady }) => isServer && alive && isReady)
   const elsewhere = servers.filter(({ name }) => name !== machine)
   const open = elsewhere.filter(({ isTainted }) => !isTainted)
@@ -49,8 +56,8 @@ export function backupServerOf({ machine, record }: LocalVolume, { machines }: S
 }
 
 /**
- * Where a volume goes if nobody says. Volumes of one machine stay together, since a pod may need several,
- * and those of different machines stay apart as far as possible, since they may be replicas.
+ * Chooses the default target of a move or restore. Volumes of one machine stay together, since a pod may need several.
+ * Volumes of different machines stay apart if possible, since they may be replicas of each other.
  */
 export function homeFor(
   volume: LocalVolume,

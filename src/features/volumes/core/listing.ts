@@ -1,15 +1,15 @@
-/** What `muster volume` asks and is told. Scripts depend on it: only add fields. Times are in milliseconds since 1970. */
+/** Defines the requests and responses of `muster volume`. Only add fields. Times are Unix milliseconds. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { problemsOf } from './problems.ts'
 import {
+  type ClusterView,
   claimSchema,
   isAlive,
   type LocalVolume,
   outcomeSchema,
   reasonSchema,
   recordSchema,
-  type Site,
 } from './record.ts'
 import { foundSchema } from './snapshots.ts'
 
@@ -18,10 +18,10 @@ const listedSchema = z.object({
   machine: z.string(),
   isAlive: z.boolean(),
   path: z.string(),
-  /** False if an annotation or the cluster's setting says so. */
+  /** False if an annotation or the cluster setting disables scheduled backups. */
   isScheduled: z.boolean(),
   backup: recordSchema.shape.backup,
-  /** Where that backup is. */
+  /** The server, folder and bucket that have the newest backup. */
   places: z.array(z.string()),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
@@ -44,34 +44,34 @@ export const requestSchema = z.strictObject({
   to: z.string().max(253).nullable().default(null),
   at: z.number().nullable().default(null),
   live: z.boolean().default(false),
-  /** It is only planned. */
+  /** Returns the plan without placing an order. */
   dryRun: z.boolean().default(false),
 })
 export type VolumeRequest = Inferred<typeof requestSchema>
 
 export const plannedSchema = z.object({
-  /** Of the order, for following it in the listing. */
+  /** The ID of the order, by which the CLI follows its progress. */
   id: z.string(),
   from: z.string(),
   to: z.string(),
   backup: foundSchema.nullable(),
-  /** These are stopped. */
+  /** The pods that the order will stop. */
   pods: z.array(z.string()),
   warnings: z.array(z.string()),
 })
 export type Planned = Inferred<typeof plannedSchema>
 
-export function listed(volume: LocalVolume, site: Site): ListedVolume {
+export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume
   return {
     claim,
     machine,
-    isAlive: isAlive(site, machine),
+    isAlive: isAlive(view, machine),
     path,
-    isScheduled: policy.method !== null && Boolean(site.everyMs),
+    isScheduled: policy.method !== null && Boolean(view.everyMs),
     backup: record?.backup ?? null,
     places: record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? [],
-    problems: problemsOf(volume, site).map(({ message, hint }) => ({ message, hint })),
+    problems: problemsOf(volume, view).map(({ message, hint }) => ({ message, hint })),
     order: record?.order ? { id: record.order.id, progress: record.order.progress } : null,
     outcome: record?.outcome ?? null,
   }

@@ -1,4 +1,4 @@
-/** How a volume is saved, as the annotations of its claim say. */
+/** Reads a volume's backup method from the annotations of its claim. */
 import * as z from 'zod'
 import { durationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
@@ -7,7 +7,7 @@ export const HOW = 'muster.dev/backup'
 export const PAUSE = 'muster.dev/backup-pause'
 export const COMMAND = 'muster.dev/backup-command'
 
-/** Clients wait this long without giving up, and a probe fails at most once. */
+/** The default limit for pausing an app. Clients tolerate this delay, and a probe fails at most once. */
 const PAUSE_MS = 2_000
 const PAUSE_MAX_MS = 60_000
 
@@ -23,7 +23,7 @@ export type Method = Inferred<typeof methodSchema>
 export interface Policy {
   /** Null if the volume is not to be saved. */
   readonly method: Method | null
-  /** An annotation that cannot be read. The default counts in its place, so that a typing error ends no backups. */
+  /** Describes an invalid annotation. The default applies instead, so that a typo does not stop backups. */
   readonly mistake: string | null
 }
 

@@ -1,16 +1,23 @@
-/** What a person should know about the backups of volumes. All are warnings at most: the cluster itself works. */
+/** Derives the status problems of volume backups. None is an error, because the cluster itself still works. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { COMMAND, HOW, PAUSE } from './policy.ts'
-import { awaitsRecovery, type Fault, isAlive, type LocalVolume, machineCalled, type Site } from './record.ts'
+import {
+  awaitsRecovery,
+  type ClusterView,
+  isAlive,
+  type LocalVolume,
+  machineCalled,
+  type Reason,
+} from './record.ts'
 
-/** Beyond its interval, a backup has this long for its own run and some retries. */
+/** A backup is overdue this long after its interval, which leaves time for the backup and some retries. */
 const GRACE_MS = 30 * 60_000
-/** More than a person reads. `muster volume list` has all. */
+/** The status shows at most this many problems. `muster volume list` shows all of them. */
 const PROBLEMS_MAX = 32
 
-export function volumeProblems(volumes: readonly LocalVolume[], site: Site): HostProblem[] {
-  const all = volumes.flatMap((volume) => problemsOf(volume, site)).slice(0, PROBLEMS_MAX)
-  return site.everyMs === null && volumes.length > 0 ? [UNSCHEDULED, ...all] : all
+export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
+  const all = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
+  return view.everyMs === null && volumes.length > 0 ? [UNSCHEDULED, ...all] : all
 }
 
 const UNSCHEDULED: HostProblem = {
@@ -20,18 +27,18 @@ const UNSCHEDULED: HostProblem = {
   hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
 }
 
-export function isLate({ record, policy }: LocalVolume, { everyMs, now }: Site): boolean {
+export function isLate({ record, policy }: LocalVolume, { everyMs, now }: ClusterView): boolean {
   if (record === null || policy.method === null || !everyMs) return false
   return now - (record.backup?.at ?? record.since) > everyMs + GRACE_MS
 }
 
-export function problemsOf(volume: LocalVolume, site: Site): HostProblem[] {
+export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
   const found: HostProblem[] = []
   const warn = (code: HostProblem['code'], message: string, hint: string): void => {
     found.push({ code, severity: 'warning', message, hint })
   }
-  if (awaitsRecovery(volume, site)) {
+  if (awaitsRecovery(volume, view)) {
     const { message, hint } = (record?.order ? null : record?.fault) ?? UNDER_WAY
     warn(`volume.not-restored.${claim}`, `the data of ${claim} is not back yet: ${message}`, hint)
     return found
@@ -46,8 +53,8 @@ export function problemsOf(volume: LocalVolume, site: Site): HostProblem[] {
     )
   if (record === null || policy.method === null) return found
   const { backup, fault, copies } = record
-  if (isLate(volume, site)) {
-    const why = absence(volume, site) ?? fault
+  if (isLate(volume, view)) {
+    const why = absence(volume, view) ?? fault
     warn(
       `volume.late.${claim}`,
       `the backup of ${claim} is overdue${why === null ? '' : `: ${why.message}`}`,
@@ -78,16 +85,16 @@ export function problemsOf(volume: LocalVolume, site: Site): HostProblem[] {
   return found
 }
 
-const UNDER_WAY: Fault = {
+const UNDER_WAY: Reason = {
   message: 'muster is restoring it',
   hint: '`muster volume list` shows how far it is',
 }
 
-/** Null if the volume's machine is alive. */
-export function absence({ machine, claim }: LocalVolume, site: Site): Fault | null {
-  if (isAlive(site, machine)) return null
+/** Explains why the volume's machine is unavailable, or returns null if the machine is alive. */
+export function absence({ machine, claim }: LocalVolume, view: ClusterView): Reason | null {
+  if (isAlive(view, machine)) return null
   return {
-    message: `it is on ${machine}, which is ${machineCalled(site, machine) === null ? 'not in the cluster' : 'silent'}`,
+    message: `it is on ${machine}, which is ${machineCalled(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
     hint: `bring ${machine} back, or run \`muster volume restore ${claim}\``,
   }
 }

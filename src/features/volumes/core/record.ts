@@ -1,35 +1,35 @@
-/** What the servers know of a volume. Kubernetes stores it, so the datastore's backups have it too. Only add fields. */
+/** Defines the record that servers keep in Kubernetes for each volume. Older releases drop fields they do not know. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import type { Policy } from './policy.ts'
 import { copyKindSchema, foundSchema } from './snapshots.ts'
 
-/** `namespace/name`. It is safe as a relative path. */
+/** A claim as `namespace/name`. The pattern makes it safe to use as a relative path. */
 export const claimSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9.-]{0,252}$/)
 
 export const reasonSchema = z.object({ message: z.string().max(2_048), hint: z.string().max(2_048) })
-export type Fault = Inferred<typeof reasonSchema>
+export type Reason = Inferred<typeof reasonSchema>
 
-/** An object of Kubernetes, with all its fields. */
+/** A Kubernetes object with all its fields preserved. */
 export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
 
 /**
- * A save, restore or move that is under way. Each step is stored before it is taken.
+ * A save, restore or move in progress. Each step is stored before it runs. After a crash, the order is:
  *
  *     ordered ─▶ prepare ─▶ stop ─▶ swap ─▶ bind
- *     └─ after a cut it is undone ─┘└─ finished ─┘
+ *     └────────── undone ──────────┘└─ finished ─┘
  */
 const orderSchema = z.object({
   id: z.uuid(),
   kind: z.enum(['save', 'restore', 'move']),
   step: z.enum(['ordered', 'prepare', 'stop', 'swap', 'bind']),
-  /** The ID of the server that carries it out, and when that last said so. */
+  /** The ID of the server that executes the order. That server renews its lease by rewriting `at`. */
   by: z.string(),
   at: z.number(),
   cluster: z.string(),
   to: z.string(),
   snapshot: foundSchema.nullable(),
-  /** The PersistentVolume as it was. From `stop` to `bind` Kubernetes has none, so no pod can start. */
+  /** The original PersistentVolume. It is deleted from `stop` until `bind`, so that no pod can start. */
   object: wholeObjectSchema,
   progress: z.string(),
 })
@@ -39,16 +39,16 @@ export const savedSchema = z.object({
   kind: copyKindSchema,
   bytes: z.number().min(0),
   pausedMs: z.number().min(0),
-  /** Why the kind is `unfit`. */
+  /** Why no consistent copy could be made, if the kind is `unfit`. */
   misfit: z.string().max(2_048).nullable(),
 })
 export type Saved = Inferred<typeof savedSchema>
 
 const copySchema = z.object({
   place: z.string(),
-  /** Why it lacks the newest backup. */
+  /** The error that kept the newest backup from reaching this place. */
   fault: reasonSchema.nullable(),
-  /** When it was last thinned out and read back, and what was wrong then. */
+  /** When the repository was last checked. `damage` is what the check found. */
   checkedAt: z.number().nullable(),
   damage: z.string().nullable(),
 })
@@ -60,21 +60,21 @@ export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean
 export const recordSchema = z.object({
   volume: z.string(),
   claim: claimSchema,
-  /** The cluster whose machine has the data. It is another one after a restore on new machines. */
+  /** The cluster that has the data. After disaster recovery this names the lost cluster, until the volume is restored. */
   cluster: z.string(),
-  /** Since when the volume is known to be on its machine. */
+  /** When the volume was first seen on its current machine. */
   since: z.number(),
   cameFrom: z.string().nullable().default(null),
-  /** Machines that may still have an old copy in the volume's place. */
+  /** Machines that may still have an outdated copy at the volume's path. */
   left: z.array(z.string()).default([]),
-  /** The ID of the server that has the newest backup. */
+  /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
   backup: savedSchema.extend({ at: z.number() }).nullable().default(null),
   copies: z.array(copySchema).default([]),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
-  /** Of the last order. */
+  /** The result of the last order. */
   outcome: outcomeSchema.nullable().default(null),
 })
 export type VolumeRecord = Inferred<typeof recordSchema>
@@ -88,7 +88,7 @@ export interface LocalVolume {
   readonly policy: Policy
   /** The PersistentVolume. */
   readonly object: object
-  /** Null until a server has looked after it. */
+  /** Null until a server has run a job for the volume. */
   readonly record: VolumeRecord | null
 }
 
@@ -97,14 +97,14 @@ export interface Machine {
   readonly name: string
   readonly isServer: boolean
   readonly alive: boolean
-  /** Its Kubernetes works. */
+  /** Kubernetes is running on the machine. */
   readonly isReady: boolean
-  /** A rule keeps apps away from it. It may be a witness, with a small disk. */
+  /** A taint keeps apps off this server, which may be a witness with a small disk. */
   readonly isTainted?: boolean
 }
 
 /** The cluster as one server sees it now. */
-export interface Site {
+export interface ClusterView {
   readonly cluster: string
   readonly self: string
   readonly isLeader: boolean
@@ -114,10 +114,10 @@ export interface Site {
   readonly now: number
 }
 
-export const machineCalled = ({ machines }: Site, name: string): Machine | null =>
+export const machineCalled = ({ machines }: ClusterView, name: string): Machine | null =>
   machines.find((machine) => machine.name === name) ?? null
 
-export const isAlive = (site: Site, name: string): boolean => machineCalled(site, name)?.alive === true
+export const isAlive = (view: ClusterView, name: string): boolean => machineCalled(view, name)?.alive === true
 
-export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: Site): boolean =>
+export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView): boolean =>
   record !== null && record.cluster !== cluster

@@ -1,8 +1,8 @@
-/** The backups of one claim, which are snapshots of restic: which to restore, and which to forget. */
+/** Chooses which of a claim's restic snapshots to restore, and which to prune. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 
-/** `unfit` is a live copy that nobody chose: the volume did not fit the pause, or its disk had no room. */
+/** `unfit` is a live copy made as a fallback, because the pause was too short or the mirror had no disk space. */
 export const copyKindSchema = z.enum(['consistent', 'dump', 'live', 'unfit'])
 export type CopyKind = z.infer<typeof copyKindSchema>
 
@@ -10,30 +10,30 @@ export const snapshotIdSchema = z.string().regex(/^[0-9a-f]{64}$/)
 
 export const snapshotSchema = z.object({
   id: snapshotIdSchema,
-  /** In milliseconds since 1970, by the keeper's clock. A copy in another repository has the same. */
+  /** Unix milliseconds by the backup server's clock. Copies in other repositories have the same value. */
   at: z.number(),
   kind: copyKindSchema,
   bytes: z.number().min(0),
   machine: z.string().max(253),
-  /** The PersistentVolume. A claim that was deleted and made again has another. */
+  /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),
   cluster: z.string().max(128),
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
 
 export const foundSchema = snapshotSchema.extend({
-  /** The ID of a server that can read it. */
+  /** The ID of a server that can read the snapshot. */
   server: z.string().max(128),
   store: z.enum(['server', 'folder', 'bucket']),
-  /** For people: the server's name, a path or an address. */
+  /** The store's display name: a server name, a path or a URL. */
   place: z.string().max(4_096),
 })
 export type Found = Inferred<typeof foundSchema>
 
-export interface Wish {
-  /** The latest time that will do; null for any. */
+export interface SnapshotQuery {
+  /** Ignores backups after this time. Null means no limit. */
   readonly at: number | null
-  /** An unfit copy is as good as any other. */
+  /** Also accepts `unfit` copies. */
   readonly live: boolean
 }
 
@@ -43,11 +43,11 @@ export interface Wish {
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
-  wish: Wish,
+  query: SnapshotQuery,
   cluster: string,
 ): T | null {
-  const early = found.filter(({ at }) => at <= (wish.at ?? at)).toSorted((a, b) => b.at - a.at)
-  const sound = preferring(early, ({ kind }) => wish.live || kind !== 'unfit')
+  const early = found.filter(({ at }) => at <= (query.at ?? at)).toSorted((a, b) => b.at - a.at)
+  const sound = preferring(early, ({ kind }) => query.live || kind !== 'unfit')
   return preferring(sound, (one) => one.cluster === cluster)[0] ?? null
 }
 
@@ -57,7 +57,7 @@ const preferring = <T>(all: readonly T[], test: (one: T) => boolean): readonly T
 const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
 const KEPT_MS = 56 * DAY_MS
-/** The newest of each period stays, for so many periods that have a backup. */
+/** The retention policy as [period, count]: the newest backup is kept for each of the last `count` periods with a backup. */
 const PERIODS = [
   [1, 5],
   [HOUR_MS, 24],

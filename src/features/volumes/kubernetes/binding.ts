@@ -1,19 +1,19 @@
 /**
- * Takes a PersistentVolume away from its claim, and gives it back. Kubernetes lets nobody change a volume's machine,
- * so the object must be made anew anyway. While it is gone no pod of the claim can start, whatever controls that pod,
- * and no number of replicas has to be changed or remembered.
+ * Deletes a claim's PersistentVolume and re-creates it. Node affinity is immutable, so a move needs a new object anyway.
+ * While the object is missing, no pod of the claim can start, so muster does not have to scale any workload.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
+
 import * as z from 'zod'
+import type { Clock } from '../../../host/base/clock.ts'
 import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 
 const VOLUMES = '/api/v1/persistentvolumes'
-/** local-path deletes a volume's data on the machine that this names. */
+/** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED = 'local.path.provisioner/selected-node'
-/** Three steps, and some more for the writes of Kubernetes' controllers in between. */
+/** Deleting takes three requests, plus retries after conflicts with Kubernetes' controllers. */
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
@@ -29,7 +29,7 @@ export async function withdrawVolume(api: Requests, object: unknown): Promise<vo
     const now = await readObject(api, path, objectSchema)
     if (now === null) return
     try {
-      // First of all, or the provisioner might delete the data.
+      // Set Retain first, or the provisioner might delete the data.
       if (now.spec.persistentVolumeReclaimPolicy !== 'Retain')
         await patchObject(api, path, now, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
       else if (now.metadata.deletionTimestamp)
@@ -42,7 +42,7 @@ export async function withdrawVolume(api: Requests, object: unknown): Promise<vo
   throw new Error('Kubernetes does not let go of the PersistentVolume')
 }
 
-/** It can be repeated, and also mends a withdrawal that was cut short. @param object as it was on the machine `from` */
+/** Re-creates `object`, which was on the machine `from`, on `to`. It is idempotent, and repairs an interrupted deletion. */
 export async function bindVolume(api: Requests, object: unknown, from: string, to: string): Promise<void> {
   const {
     metadata: { name, labels, annotations },
@@ -73,15 +73,15 @@ export async function bindVolume(api: Requests, object: unknown, from: string, t
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
 const WAKE_MS = 250
 
-/** Kubernetes looks at a claim that has lost its volume only every 15 s, or when the claim changes. */
-export async function wakeClaim(api: Requests, claim: string): Promise<void> {
+/** Touches a Lost claim so that Kubernetes rebinds it now, rather than in its next resync after up to 15 s. */
+export async function wakeClaim(api: Requests, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {
-    await sleep(WAKE_MS)
+    await clock.sleep(WAKE_MS)
     const now = await readObject(api, path, claimSchema)
     if (now?.status.phase !== 'Lost') return
     await patchObject(api, path, now, {
-      metadata: { annotations: { 'muster.dev/rebound': new Date().toISOString() } },
+      metadata: { annotations: { 'muster.dev/rebound': new Date(clock.now()).toISOString() } },
     })
   }
 }

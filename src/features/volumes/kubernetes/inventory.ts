@@ -28,7 +28,7 @@ const detailsSchema = z.object({
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
-  // Until an order has ended, its volume counts as where it was.
+  // Until an order ends, its copy of the PersistentVolume replaces the live object.
   const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
     [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),
@@ -71,7 +71,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
 function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
   if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
   if (spec.volumeMode === 'Block') return 'it is a block device'
-  // One that a person wrote may be any directory of the system, such as /var/log.
+  // A manually created hostPath volume may be any system directory, such as /var/log.
   return spec.hostPath !== undefined && !('pv.kubernetes.io/provisioned-by' in metadata.annotations)
     ? 'it is a hostPath'
     : null

@@ -32,7 +32,7 @@ export async function podsUsing(api: Requests, claim: string) {
   return found.filter((pod) => pod !== null)
 }
 
-/** One pass. Pods are deleted and not evicted, since a disruption budget would refuse. @returns how many were left */
+/** Deletes the claim's pods, and returns how many still existed. A disruption budget could block an eviction. */
 export async function stopPods(
   api: Requests,
   claim: string,
@@ -40,14 +40,14 @@ export async function stopPods(
 ): Promise<number> {
   const placed = (await podsUsing(api, claim)).filter(({ machine }) => machine !== null)
   for (const pod of placed) {
-    // No kubelet will say that it has ended, and a StatefulSet would wait for that.
+    // Force the deletion: a dead machine's kubelet never confirms it, and a StatefulSet would wait forever.
     if (!isAlive(pod.machine ?? '')) await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
     else if (!pod.isLeaving) await deletePod(api, pod, { anyUid: true })
   }
   return placed.length
 }
 
-/** What people's pods can write on their machines, apart from devices and sockets. */
+/** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */
 export async function hostPaths(api: Requests): Promise<NamedWhy[]> {
   const names = await mapPods(api, {}, ({ metadata: { namespace }, spec }) =>
     spec.volumes.flatMap(({ name, hostPath }) =>

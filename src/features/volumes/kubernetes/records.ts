@@ -1,9 +1,9 @@
-/** Each volume's record is a ConfigMap, and the cluster's key a Secret. Both are in kube-system, out of the apps' reach. */
+/** Stores each volume's record in a ConfigMap, and the cluster's key in a Secret, both in kube-system. */
 import { createHash, randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
+import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { KubernetesApiError, secretPath } from '../../../host/distribution/kubernetes/api.ts'
@@ -15,7 +15,7 @@ import {
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
-import { type LocalVolume, recordSchema, type Site, type VolumeRecord } from '../core/record.ts'
+import { type ClusterView, type LocalVolume, recordSchema, type VolumeRecord } from '../core/record.ts'
 
 const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
 const LABEL = 'muster.dev/volume'
@@ -23,7 +23,7 @@ const SECRET = 'muster-volume-backups'
 const TRIES_MAX = 9
 const BUSY_MS = 2_000
 
-/** A volume's own name may be as long as any name. */
+/** The volume name is hashed, because it may already have the maximum length of an object name. */
 export const recordName = (volume: string): string =>
   `muster-volume-${createHash('sha256').update(volume).digest('hex').slice(0, 16)}`
 const recordPath = (volume: string): string => `${CONFIG_MAPS}/${recordName(volume)}`
@@ -40,13 +40,13 @@ export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
   return stored.flatMap(({ record }) => record ?? [])
 }
 
-/** A backup or a restore keeps etcd's disk busy, and one slow answer must not undo an hour's work. */
+/** Such errors are retried: jobs keep etcd's disk busy, and one slow response must not undo an hour's work. */
 const isBusy = (error: unknown): boolean =>
   error instanceof KubernetesApiError && (error.status ?? 500) >= 429
 
-/** @param change gets the newest record, or a blank one, and is called again if its write fails */
+/** Updates a record by compare-and-swap. `change` gets the current or a blank record, and runs again on each retry. */
 export async function changeRecord(
-  { api, site }: { readonly api: Requests; site(): Site },
+  { api, view, clock }: { readonly api: Requests; readonly clock: Clock; view(): ClusterView },
   { name, claim }: LocalVolume,
   change: (record: VolumeRecord) => Partial<VolumeRecord>,
 ): Promise<VolumeRecord> {
@@ -56,7 +56,7 @@ export async function changeRecord(
       const before =
         stored?.record?.claim === claim
           ? stored.record
-          : recordSchema.parse({ volume: name, claim, cluster: site().cluster, since: Date.now() })
+          : recordSchema.parse({ volume: name, claim, cluster: view().cluster, since: clock.now() })
       const record = recordSchema.parse({ ...before, ...change(before) })
       const data = { record: JSON.stringify(record) }
       const metadata = { name: recordName(name), labels: { [LABEL]: 'record' } }
@@ -65,12 +65,12 @@ export async function changeRecord(
       return record
     } catch (error) {
       if (tries === TRIES_MAX || !(hasStatus(error, 409) || isBusy(error))) throw error
-      if (isBusy(error)) await sleep(BUSY_MS, null, { ref: false })
+      if (isBusy(error)) await clock.sleep(BUSY_MS)
     }
   }
 }
 
-/** Only if its volume is gone, and no order has withdrawn that. */
+/** Deletes a volume's record if its PersistentVolume is gone and no order is in progress. */
 export async function dropRecord(api: Requests, volume: string): Promise<void> {
   const stored = await readObject(api, recordPath(volume), storedSchema)
   if (stored === null || stored.record?.order) return
@@ -86,8 +86,8 @@ export async function dropRecord(api: Requests, volume: string): Promise<void> {
 const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
 
 /**
- * Makes the key at its first use.
- * @param file keeps a copy. The datastore may go back to a time before the key, and the backups must stay readable
+ * Returns the cluster's key, and creates it on first use.
+ * @param file keeps a copy, because a restored datastore may be older than the key
  */
 export async function clusterKey(api: Requests, file: string): Promise<string> {
   const kept = await readFile(file, 'utf8').catch(() => null)

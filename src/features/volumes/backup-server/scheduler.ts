@@ -1,0 +1,80 @@
+/** Starts and aborts the volume jobs of one server. */
+import { type Job, nextJob } from '../core/jobs.ts'
+import { awaitsRecovery, type LocalVolume } from '../core/record.ts'
+import { errorOf } from '../errors.ts'
+import { readInventory } from '../kubernetes/inventory.ts'
+import { dropRecord } from '../kubernetes/records.ts'
+import type { BackupServer } from './backup-server.ts'
+import { runJob } from './run-job.ts'
+
+export const IDLE_MS = 30_000
+/** The time between passes while an app waits for its volume. */
+export const BUSY_MS = 3_000
+/** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
+const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, recover: 1 }
+/** Limits concurrent automatic restores, each of which runs restic on two machines. */
+const RECOVERIES_MAX = 4
+
+export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
+  withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T>
+  /** Requests another pass now. */
+  wake(): void
+}
+
+export class Scheduler {
+  /** The volumes as they were last read from Kubernetes. */
+  volumes: readonly LocalVolume[] = []
+  readonly #options: SchedulerOptions
+  /** The running jobs by claim. A repository has one job at a time. */
+  readonly #running = new Map<string, { readonly job: Job; readonly ending: AbortController }>()
+
+  constructor(options: SchedulerOptions) {
+    this.#options = options
+  }
+
+  abortJobs(why: string): void {
+    for (const { ending } of this.#running.values()) ending.abort(new Error(why))
+  }
+
+  /** Starts the jobs that are due, and returns the time until the next pass. */
+  async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
+    const { volumes, gone } = await readInventory(server.api)
+    // A job may have ended meanwhile, which makes the inventory outdated.
+    if (woken.aborted) return 0
+    const view = server.view()
+    this.volumes = volumes
+    const orders = volumes.filter(({ record }) => record?.order).length
+    for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
+      const running = this.#running.get(volume.claim)
+      const job = running === undefined ? nextJob(volume, view) : null
+      if (running?.job === 'back up' && volume.record?.order)
+        running.ending.abort(new Error('an order goes first'))
+      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
+    }
+    if (orders > 0 || volumes.some((volume) => awaitsRecovery(volume, view))) return BUSY_MS
+    // Reading the key also stores a copy of it on this server.
+    if (volumes.some(({ record }) => record !== null)) await server.key()
+    if (view.isLeader) for (const name of gone) await dropRecord(server.api, name)
+    return IDLE_MS
+  }
+
+  #start(job: Job, volume: LocalVolume): void {
+    const { withServer, wake, log } = this.#options
+    if ([...this.#running.values()].filter((other) => other.job === job).length === AT_ONCE[job]) return
+    const { claim } = volume
+    const ending = new AbortController()
+    this.#running.set(claim, { job, ending })
+    const end = (wakes: boolean): void => {
+      this.#running.delete(claim)
+      if (wakes) wake()
+    }
+    withServer((server) => runJob(server, job, volume, ending.signal)).then(
+      () => end(true),
+      (error: unknown) => {
+        if (!ending.signal.aborted)
+          log('warn', 'volume.failed', { claim, job, message: errorOf(error).message })
+        end(ending.signal.aborted)
+      },
+    )
+  }
+}
