@@ -41,8 +41,8 @@ describe('the machine’s screen', () => {
       enp3s0  52:54:00:00:00:01  169.254.7.7/16 (no answer from DHCP)
       enp4s0  52:54:00:00:00:01  not connected
 
-      shop-12: founding, 2 of 3 machines in sight
-      this machine rack-1 is taking part in the founding
+      shop-12: forming, 2 of 3 machines discovered
+      this machine rack-1 is forming the cluster
       its ID is 12D3KooWAlpha
       waiting for 1 more machine: 2 of 3 are here, for 40 s
 

@@ -104,7 +104,7 @@ describe('muster sites', () => {
     await eventually(() => expect(stdout.text).toContain('site-0'))
     leaving.abort()
     expect((await watching).code).toBe(0)
-    expect(stdout.text).toContain('Ctrl-C ends')
+    expect(stdout.text).toContain('Ctrl-C to quit')
   })
 
   it('says how to begin where there are none', async () => {

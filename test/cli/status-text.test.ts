@@ -67,7 +67,7 @@ describe('status in words', () => {
       waitingFor: [`1 more machine: 2 of 3 are here (since ${ago(40)})`],
     }
     expect(shown(status)).toBe(`
-shop-12: founding, 2 of 3 machines in sight; this machine rack-1 is taking part in the founding
+shop-12: forming, 2 of 3 machines discovered; this machine rack-1 is forming the cluster
 
 node    stage     seen
 rack-1  founding  alive  this machine
@@ -82,7 +82,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     expect(shown({ ...status, distribution })).toContain(
-      'datastore  etcd, not heard from on this machine yet\n',
+      'datastore  etcd, not reachable from this machine yet\n',
     )
   })
 
@@ -93,7 +93,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
       ...node,
       stage: node.path === 'self' ? ('distributing' as const) : null,
     }))
-    expect(shown({ ...status, distribution, nodes })).toContain('etcd, not heard from on this machine yet\n')
+    expect(shown({ ...status, distribution, nodes })).toContain('etcd, not reachable from this machine yet\n')
   })
 
   it('says of a formed cluster who leads, who is in, and what runs on it', () => {
@@ -118,7 +118,7 @@ plan       14 of term 2, cluster 4f1d9a0c4f1d
 apps up      1 of 2
 last backup  3 h ago
 not up       shop/till, 0 of 1: cannot get its image
-strained     rack-1: disk /var is 97 % full`)
+overloaded   rack-1: disk /var is 97 % full`)
   })
 
   it('says what one machine would take away, what does not answer, and that volumes are not backed up', () => {
@@ -151,7 +151,7 @@ at risk            rack-2 alone runs shop/stock`)
         terminalOf(new Screen(), {}),
         beside,
       )
-    expect(textWith('k3s')).toMatch(/^apps up +cannot tell/m)
+    expect(textWith('k3s')).toMatch(/^apps up +unknown/m)
     expect(textWith('etcd')).not.toContain('apps up')
   })
 
@@ -160,7 +160,7 @@ at risk            rack-2 alone runs shop/stock`)
       health: null,
       isElsewhere: true,
     })
-    expect(text).toContain('; asked rack-1 (server, 10.86.0.1), which is ready')
+    expect(text).toContain('; connected to rack-1 (server, 10.86.0.1), which is ready')
     expect(text).not.toContain('this machine')
   })
 
@@ -202,12 +202,12 @@ at risk            rack-2 alone runs shop/stock`)
     expect(shown(degradedStatus())).toBe(`
 shop-12: degraded, 2 of 4 machines, 1 more not admitted yet, no leader; this machine rack-1 (server, 10.86.0.1) is ready
 
-node    address    role     stage   seen       path
-rack-1  10.86.0.1  server   ready   alive               this machine
-rack-2  10.86.0.2  server   silent  3 min ago
-rack-3  10.86.0.3  server           not yet
-rack-4  10.86.0.4  agent    ready   alive      relayed
-rack-5             pending          alive
+node    address    role     stage        seen       path
+rack-1  10.86.0.1  server   ready        alive               this machine
+rack-2  10.86.0.2  server   unreachable  3 min ago
+rack-3  10.86.0.3  server                not yet
+rack-4  10.86.0.4  agent    ready        alive      relayed
+rack-5             pending               alive
 
 datastore    etcd 3.4.23, not healthy: rack-1, rack-2 (not healthy), rack-3 (learner, not healthy)
 plan         14 of term 2, cluster 4f1d9a0c4f1d
@@ -229,13 +229,13 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
     const firstLine = (expectedMachines: number, state: 'discovering' | 'conflict'): string =>
       shown({ ...forming, cluster: { ...forming.cluster, expect: expectedMachines, state } }).split(';')[0] ??
       ''
-    expect(firstLine(1, 'discovering')).toBe('\nshop-12: no cluster yet, 2 machines in sight, 1 expected')
+    expect(firstLine(1, 'discovering')).toBe('\nshop-12: no cluster yet, 2 machines discovered, 1 expected')
     expect(firstLine(512, 'conflict')).toBe(
-      '\nshop-12: in conflict with another cluster, 2 of 512 machines in sight',
+      '\nshop-12: in conflict with another cluster, 2 of 512 machines discovered',
     )
   })
 
-  it('speaks of machines in sight where the cluster is known and its plan is not yet', () => {
+  it('speaks of machines discovered where the cluster is known and its plan is not yet', () => {
     const forming = formingStatus()
     const status: StatusDocument = {
       ...forming,
@@ -243,7 +243,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
       cluster: { ...forming.cluster, id: '4f1d9a0c'.repeat(8), state: 'discovering' },
     }
     expect(shown(status)).toContain(
-      '\nshop-12: joining, 2 of 3 machines in sight; this machine rack-1 is waiting to be admitted\n',
+      '\nshop-12: joining, 2 of 3 machines discovered; this machine rack-1 is waiting to be admitted\n',
     )
     expect(shown(status)).toContain('\nplan         none yet, cluster 4f1d9a0c4f1d\n')
   })
@@ -266,12 +266,12 @@ rack  …ooWBravo            alive
 
   it.each([
     ['discovering', 'is looking for the others'],
-    ['founding', 'is taking part in the founding'],
+    ['founding', 'is forming the cluster'],
     ['joining', 'is waiting to be admitted'],
     ['meshing', 'is building its mesh'],
     ['distributing', 'is bringing up etcd'],
     ['ready', 'is ready'],
-    ['blocked', 'is blocked until a person decides'],
+    ['blocked', 'is blocked until an operator decides'],
     ['leaving', 'is leaving'],
   ] as const)('has words for the stage %s', (stage, words) => {
     const ready = readyStatus()
@@ -293,11 +293,11 @@ rack  …ooWBravo            alive
   })
 
   it('breaks sentences, not tables, where the terminal ends', () => {
-    const text = shown(degradedStatus(), new Screen(true, 70), { NO_COLOR: '1' })
-    expect(text.split('\n').every((line) => line.length <= 70)).toBe(true)
+    const text = shown(degradedStatus(), new Screen(true, 73), { NO_COLOR: '1' })
+    expect(text.split('\n').every((line) => line.length <= 73)).toBe(true)
     expect(text).toContain(`
-error: no leader: 2 of 3 servers are needed, rack-2, rack-3 are
-       silent, for 3 min [leader.none]
+error: no leader: 2 of 3 servers are needed, rack-2, rack-3 are silent,
+       for 3 min [leader.none]
 `)
   })
 })

@@ -133,7 +133,7 @@ describe('muster status --wait', () => {
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
     const { code, stderr } = await waitInVain(['--wait', 'ready'])
     expect(code).toBe(1)
-    expect(stderr).toContain('the restore is still under way after 60 s: rack-2, rack-3 must take')
+    expect(stderr).toContain('the restore is still under way after 60 s: rack-2, rack-3 must still load')
     expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
   })
 
@@ -229,7 +229,7 @@ describe('muster status --watch', () => {
     const stdout = new Screen()
     const end = new AbortController()
     const watching = run(status('--watch'), { stdout, leaving: end.signal })
-    await until(() => expect(stdout.text).toContain('shop-12: founding'))
+    await until(() => expect(stdout.text).toContain('shop-12: forming'))
     const asked = vi.spyOn(lab().daemon, 'status')
     const later = formingStatus()
     lab().daemon.become({ ...later, nodes: later.nodes.map((item) => ({ ...item, lastSeenMs: 9_999 })) })

@@ -1,9 +1,9 @@
-/** For a daemon that may be starting, restarting or busy. */
+/** Handles requests to a daemon that may be starting, restarting or busy. */
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 
-/** Ask again after these. Others would only repeat themselves. */
+/** The errors after which a request is worth retrying. */
 export type DaemonAway = NoDaemonError | DaemonApiError
 
 export function isDaemonAway(error: unknown): error is DaemonAway {
@@ -11,13 +11,13 @@ export function isDaemonAway(error: unknown): error is DaemonAway {
   return error instanceof DaemonApiError && error.code === 'MUSTER_E_API_TIMEOUT'
 }
 
-/** The daemon is older than the request. From elsewhere, it denies what it does not know. */
+/** Detects a daemon that is too old to know the route. The remote API reports unknown routes as forbidden. */
 export const isUnknownRoute = (error: unknown): boolean =>
   error instanceof DaemonApiError &&
   (error.code === 'MUSTER_E_API_NOT_FOUND' ||
     (error.code === 'MUSTER_E_API_RIGHT' && error.message.startsWith('this concerns only one machine')))
 
-/** Null after Ctrl-C. */
+/** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
 export async function statusOrAway(
   client: DaemonClient,
   leaving: AbortSignal,

@@ -1,4 +1,4 @@
-/** The text of `muster status`. Sanitize the document first. */
+/** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
 import { lockWord } from '../../core/plan/plan.ts'
 import { type ClusterHealth, isDown, isUp, overloads } from '../../core/status/health.ts'
@@ -26,7 +26,7 @@ import { type Terminal, wrapped } from '../terminal/terminal.ts'
 
 export interface StatusExtras {
   readonly health: ClusterHealth | null
-  /** Not the user's machine answers. */
+  /** True if the status comes from a remote cluster instead of the local daemon. */
   readonly isElsewhere: boolean
 }
 
@@ -57,20 +57,20 @@ export function clusterWords(status: StatusDocument, terminal: Terminal): string
     const here = nodes.length
     const count = here > cluster.expect ? `${here} machines` : `${here} of ${machines(cluster.expect)}`
     const expected = here > cluster.expect ? `, ${cluster.expect} expected` : ''
-    return `${network}: ${state}, ${count} in sight${expected}`
+    return `${network}: ${state}, ${count} discovered${expected}`
   }
   const members = nodes.filter((node) => node.role !== 'pending')
   const alive = members.filter((node) => node.alive).length
   const pending = nodes.length - members.length
   const waiting = pending === 0 ? '' : `, ${pending} more not admitted yet`
   // A machine that waits to join does not learn who leads a healthy cluster.
-  const isUntold = status.self.role === 'pending' && cluster.state === 'formed'
-  const none = isUntold ? '' : `, ${terminal.bad('no leader')}`
+  const isUnknown = status.self.role === 'pending' && cluster.state === 'formed'
+  const none = isUnknown ? '' : `, ${terminal.bad('no leader')}`
   const leader = cluster.leader === null ? none : `, leader ${nameOf(status, cluster.leader)}`
   return `${network}: ${state}, ${alive} of ${machines(members.length)}${waiting}${leader}`
 }
 
-/** Without a plan there are no roles, addresses or leader. */
+/** Whether this node knows a plan. Without a plan there are no roles, mesh addresses or leader. */
 export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
 
 const machines = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
@@ -84,7 +84,7 @@ function stateWords({ cluster, restore }: StatusDocument, terminal: Terminal): s
     case 'discovering':
       return terminal.warn(cluster.id === null ? 'no cluster yet' : 'joining')
     case 'founding':
-      return terminal.warn('founding')
+      return terminal.warn('forming')
     case 'formed':
       return terminal.good('formed')
     case 'degraded':
@@ -105,7 +105,7 @@ export function selfWords(status: StatusDocument, terminal: Terminal, isElsewher
   const place = self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
   const stage = stageWords(self.stage, status.distribution.kind, terminal)
   return isElsewhere
-    ? `asked ${self.name}${place}, which ${stage}`
+    ? `connected to ${self.name}${place}, which ${stage}`
     : `this machine ${self.name}${place} ${stage}`
 }
 
@@ -114,7 +114,7 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
     case 'discovering':
       return 'is looking for the others'
     case 'founding':
-      return 'is taking part in the founding'
+      return 'is forming the cluster'
     case 'joining':
       return 'is waiting to be admitted'
     case 'meshing':
@@ -124,7 +124,7 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
     case 'ready':
       return `is ${terminal.good('ready')}`
     case 'blocked':
-      return `is ${terminal.bad('blocked')} until a person decides`
+      return `is ${terminal.bad('blocked')} until an operator decides`
     case 'leaving':
       return 'is leaving'
   }
@@ -133,7 +133,7 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
 function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
-  /** A column that shows only where the machines differ. */
+  /** Creates a table column that stays empty if all machines have the same value. */
   const whereMixed = (read: (node: StatusNode) => string | null | undefined) => {
     const isMixed = new Set(status.nodes.flatMap((node) => read(node) ?? [])).size > 1
     return (node: StatusNode): string => (isMixed ? (read(node) ?? '') : '')
@@ -168,7 +168,7 @@ export function nodeMarks(
   isElsewhere: boolean,
 ): string {
   const words = [
-    id === self.id ? (isElsewhere ? 'asked' : 'this machine') : [],
+    id === self.id ? (isElsewhere ? 'connected' : 'this machine') : [],
     id === cluster.leader ? 'leader' : [],
   ]
   return words.flat().join(', ')
@@ -181,14 +181,14 @@ export function healthLines(
   { warn, bad }: Terminal,
 ): (readonly [label: string, text: string])[] {
   if (health === null) return []
-  // Without a word, missing lines would read as "no apps", or as "all is well".
-  const isUntold = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
-  const untold = isUntold ? [['apps up', warn('cannot tell: Kubernetes has not answered yet')] as const] : []
+  // Report unknown app health explicitly, because a missing line would suggest that all is well.
+  const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
+  const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not answered yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
   const { unanswered = [], risks = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
   return [
-    ...untold,
+    ...unknown,
     ...known,
     ...down.slice(0, DOWN_MAX).map((app) => {
       const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
@@ -202,7 +202,7 @@ export function healthLines(
     ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {
       const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id
-      return overloads(machine).map((strain) => ['strained', warn(`${name}: ${strain}`)] as const)
+      return overloads(machine).map((overload) => ['overloaded', warn(`${name}: ${overload}`)] as const)
     }),
   ]
 }
@@ -223,10 +223,7 @@ export function factLines(
   }
   if (cluster.address !== undefined) {
     const { address, holder } = cluster.address
-    items.push([
-      'address',
-      `${address}, ${holder === null ? terminal.warn('nobody has it') : `at ${holder}`}`,
-    ])
+    items.push(['address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`])
   }
   if (act !== null)
     items.push(['under way', `${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`])
@@ -252,17 +249,17 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
   const { kind, version, healthy, members } = distribution
   if (kind === 'none') return 'none, mesh only'
   if (!healthy && members.length === 0) {
-    // Just after the start, the other members answer before the own datastore does.
+    // Just after the daemon starts, the other members respond before the local datastore does.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
-    // Or the others have not reported their stage yet.
-    const isUnheard = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
-    if (isFormedElsewhere || isUnheard) return `${kind}, not heard from on this machine yet`
+    // The datastore may also exist on members that have not reported their stage yet.
+    const isStageUnknown = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
+    if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`
   }
   const { tone, text } = datastoreHealth({ healthy, members })
-  const list = members.map(({ name, voter, healthy: isWell }) => {
-    const remarks = [voter ? [] : 'learner', isWell ? [] : terminal.bad('not healthy')].flat()
-    return remarks.length === 0 ? name : `${name} (${remarks.join(', ')})`
+  const list = members.map(({ name, voter, healthy: isHealthy }) => {
+    const notes = [voter ? [] : 'learner', isHealthy ? [] : terminal.bad('not healthy')].flat()
+    return notes.length === 0 ? name : `${name} (${notes.join(', ')})`
   })
   const who = list.length === 0 ? '' : `: ${list.join(', ')}`
   return `${kind}${version === null ? '' : ` ${version}`}, ${terminal[tone](text)}${who}`

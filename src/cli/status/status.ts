@@ -1,3 +1,5 @@
+/** Implements `muster status`. */
+
 import type { Command } from 'commander'
 import type { NodeStage } from '../../core/status/status.ts'
 import {
@@ -25,11 +27,12 @@ const DEFAULT_TIMEOUT_MS = 60_000
 
 const HELP = `
 Stages: ${STAGES.join(', ')}.
---wait ends when the node reaches the stage, or a later one on the way to ready. During a restore, --wait ready also
-waits until every server that is on has the restored datastore.
 
-Exit codes: 0 fine, 1 the stage was not reached in time, 2 wrong usage, 3 no daemon answers. With --json an error is
-{"error": {"code", "message", "hint"}} on stdout, with the last status as "status" if --wait failed.
+--wait returns when the node reaches the given stage, or a later stage up to ready. During a restore, --wait ready also
+waits until every running server has the restored datastore.
+
+Exit codes: 0 success, 1 the stage was not reached in time, 2 usage error, 3 daemon unreachable. With --json, errors are
+printed on stdout as {"error": {"code", "message", "hint"}}. If --wait failed, "status" contains the last status.
 
 Examples:
   muster status
@@ -39,8 +42,8 @@ Examples:
 
 export function addStatus(program: Command, context: Context): void {
   withSocket(withJson(program.command('status')))
-    .summary('show the cluster, this node, and what is wrong')
-    .description('Shows the state of the cluster and of this node, what they wait for, and what you can do.')
+    .summary('show the state of the cluster and its problems')
+    .description('Shows the state of the cluster and of this node, with any problems and how to fix them.')
     .option('--watch', 'print every change, until Ctrl-C')
     .option('--wait <stage>', 'wait until this node reaches the stage', parseStage)
     .option('--timeout <duration>', 'how long --wait waits: 90s, 5m, 1h (default: 60s)', parseDuration)
@@ -62,7 +65,7 @@ async function status(options: Options, context: Context): Promise<void> {
   if (watch && wait !== undefined)
     throw new UsageError('--watch and --wait contradict each other', 'use one of them')
   if (watch && json) {
-    throw new UsageError('--json prints one document, --watch many', 'ask again with `muster status --json`')
+    throw new UsageError('--json cannot be combined with --watch', 'poll `muster status --json` instead')
   }
   const client = context.connect(options)
   if (watch) return watchStatus(client, context)
@@ -72,6 +75,6 @@ async function status(options: Options, context: Context): Promise<void> {
       : await waitForStage(client, wait, timeout ?? DEFAULT_TIMEOUT_MS, context.io)
   if (json) return context.printJson(document)
   const health = plainly(await client.health().catch(() => null))
-  const beside = { health, isElsewhere: context.cluster() !== null }
-  context.print(statusText(plainly(document), context.io.now(), context.terminal, beside))
+  const extras = { health, isElsewhere: context.cluster() !== null }
+  context.print(statusText(plainly(document), context.io.now(), context.terminal, extras))
 }

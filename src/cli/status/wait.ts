@@ -1,4 +1,4 @@
-/** `muster status --wait`, also for a daemon that does not run yet. */
+/** Implements `muster status --wait`, which also waits for the daemon to start. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -9,7 +9,7 @@ import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
 import { type DaemonAway, isDaemonAway } from './daemon-away.ts'
 
-/** In order up to `ready`. The last two can come at any time. */
+/** The stages in the order in which a node passes them. `blocked` and `leaving` can occur at any time. */
 export const STAGES: readonly NodeStage[] = [
   'discovering',
   'founding',
@@ -22,7 +22,7 @@ export const STAGES: readonly NodeStage[] = [
 ]
 const READY = STAGES.indexOf('ready')
 
-/** Less than a millisecond of the daemon's time. */
+/** Frequent polling is cheap: a status request takes the daemon less than a millisecond. */
 const POLL_MS = 250
 
 export async function waitForStage(
@@ -70,7 +70,7 @@ function notReached(
   const { self, restore, waitingFor, problems } = last
   const state =
     stage === 'ready' && restore !== undefined
-      ? `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must take the restored datastore`
+      ? `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
       : `${self.name} is ${self.stage}, not ${stage}, after ${time}`
   const reasons = [
     ...(failure === null ? [] : [`the daemon no longer answers: ${failure.message}`]),

@@ -1,4 +1,4 @@
-/** Follows the status: redraws it on a terminal, else prints a block for each change. */
+/** Watches the status. On a terminal it redraws the screen; otherwise it prints a block for each change. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -11,19 +11,19 @@ import { statusText } from './status-text.ts'
 const POLL_MS = 500
 
 export interface WatchedPart {
-  /** @param status sanitized already */
+  /** Renders the status, which is already sanitized. */
   text(status: StatusDocument, context: Context): string
-  /** Printed again when this changes. No ages: they always do. */
+  /** Returns the data to compare between polls to detect a change. It must exclude ages, which always change. */
   lasting(status: StatusDocument): unknown
   isOver(status: StatusDocument): boolean
 }
 
-/** Also while the daemon restarts. */
+/** Displays the full status until Ctrl-C, and keeps polling while the daemon restarts. */
 export async function watchStatus(client: DaemonClient, context: Context): Promise<void> {
   await watch(client, context, WHOLE)
 }
 
-/** @returns null after Ctrl-C */
+/** Displays the status until `shown.isOver` is true. Returns the final status, or null after Ctrl-C. */
 export async function watch(
   client: DaemonClient,
   context: Context,
@@ -63,9 +63,9 @@ export function redrawing(context: Context): (text: string) => void {
   const { stdout, now } = context.io
   let isFirst = true
   return (text) => {
-    const heading = context.terminal.faint(`${timeText(now())}, Ctrl-C ends`)
+    const heading = context.terminal.faint(`${timeText(now())}, Ctrl-C to quit`)
     const lines = [heading, '', ...text.split('\n')]
-    // 0: the terminal does not know its size.
+    // A terminal that does not know its size reports 0 rows.
     const room = stdout.rows ? Math.max(2, stdout.rows - 1) : Number.POSITIVE_INFINITY
     const shown =
       lines.length <= room ? lines : [...lines.slice(0, room - 1), `… ${lines.length - room + 1} more lines`]
@@ -85,7 +85,7 @@ function printChanges(context: Context, shown: WatchedPart): Show {
   }
 }
 
-/** Without ages, which change all the time. */
+/** Removes the elapsed times from a status, so that two polls can be compared. */
 export const withoutAges = (status: StatusDocument): unknown => ({
   ...status,
   nodes: status.nodes.map(({ lastSeenMs, ...node }) => node),

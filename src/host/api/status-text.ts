@@ -1,11 +1,11 @@
-/** Parts of the status document as text for terminals and browsers. */
+/** Formats parts of the status document for the CLI and the dashboard. */
 
 import { compareText } from '../../core/base/ids.ts'
 import { stageWord } from '../../core/plan/plan.ts'
 import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
-/** Rounded down: `0.4 s`, `42 s`, `7 min`, `3 h 12 min`, `5 days`. */
+/** Formats a duration, rounded down: `0.4 s`, `42 s`, `7 min`, `3 h 12 min`, `5 days`. */
 export function durationText(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds === 0 && ms >= 100) return `0.${Math.floor(ms / 100)} s`
@@ -25,7 +25,7 @@ export function factsOf(
 ): (readonly [label: string, fact: string])[] {
   const members = nodes.filter(({ role }) => role !== 'pending')
   const apps = (health && appsBy(health)?.people) ?? []
-  // Whoever runs an external datastore backs it up.
+  // muster does not back up an external datastore, so no backup time is shown for it.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
   const saved = health?.remarks?.saved
   const volumes = Math.max(0, (health?.remarks?.volumes ?? 0) - (saved?.count ?? 0))
@@ -57,7 +57,7 @@ function savedFact(
 ): readonly [string, string] {
   const ago = (at: number): string => `${durationText(roughly(now.getTime() - at))} ago`
   if (!mayName) return ['oldest backup of a volume', ago(oldest[0]?.at ?? 0)]
-  const rest = count > oldest.length ? [`${count - oldest.length} more since`] : []
+  const rest = count > oldest.length ? [`${count - oldest.length} more with newer backups`] : []
   return ['volumes saved', [...oldest.map(({ claim, at }) => `${claim} ${ago(at)}`), ...rest].join(', ')]
 }
 
@@ -66,7 +66,7 @@ const outOf = (some: readonly unknown[], all: readonly unknown[]): string => `${
 export const backupText = ({ at }: NonNullable<ClusterHealth['backup']>, now: Date): string =>
   at === null ? 'none yet' : `${durationText(roughly(now.getTime() - Date.parse(at)))} ago`
 
-/** Three members work with two of them, but are not all healthy. */
+/** Summarizes the datastore's health. A datastore that has quorum but an unhealthy member gets a warning. */
 export function datastoreHealth({
   healthy,
   members,
@@ -86,7 +86,7 @@ const roughly = (ms: number): number => (ms < 2 * HOUR_MS ? ms : Math.floor(ms /
 
 const SINCE = / \(since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)\)$/
 
-/** The document has the time; people want the duration. */
+/** Replaces a trailing "(since TIMESTAMP)" with the elapsed time, which is easier to read. */
 export function waitingText(text: string, now: Date): string {
   return text.replace(SINCE, (_, since: string) => `, for ${ageText(since, now)}`)
 }
@@ -96,11 +96,11 @@ export function ageText(since: string, now: Date): string {
   return Number.isNaN(at) ? since : durationText(now.getTime() - at)
 }
 
-/** A silent machine's last known stage may be outdated. */
+/** Formats a node's stage. The last known stage of an unreachable node is hidden, because it may be outdated. */
 export const stageText = ({ alive, stage, inRecovery }: StatusNode): string =>
-  inRecovery ? 'in recovery' : stage === null ? '' : alive ? stageWord(stage) : 'silent'
+  inRecovery ? 'in recovery' : stage === null ? '' : alive ? stageWord(stage) : 'unreachable'
 
-/** Such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */
+/** Describes the mesh path to a node, such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */
 export function pathText({ alive, path, rttMs, relay }: StatusNode): string {
   if (!alive || path === 'none' || path === 'self') return ''
   const by = relay?.via == null ? [] : [`via ${relay.via}`]
@@ -115,7 +115,7 @@ export function pathText({ alive, path, rttMs, relay }: StatusNode): string {
 const RELAY_REASONS = {
   blocked: 'UDP blocked',
   'ip-version': 'no common IP version',
-  routers: 'routers let nothing in',
+  routers: 'routers block inbound UDP',
   rendezvous: 'rendezvous without UDP',
   'one-way': 'UDP passes one way',
   'symmetric-nat': 'symmetric NAT',
