@@ -1,5 +1,5 @@
 /**
- * A volume on a file system of its own, with the holder, a repository and the real restic, but no cluster. Its pods
+ * A volume on a file system of its own, with a VolumeMachine, a repository and the real restic, but no cluster. Its pods
  * are what the kernel sees of real ones: processes in a pod's cgroup, with the volume in a mount namespace.
  */
 import { spawn } from 'node:child_process'
@@ -11,8 +11,9 @@ import { execa } from 'execa'
 import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import type { Method } from '../../src/features/volumes/core/policy.ts'
-import { Holder } from '../../src/features/volumes/machine/volume-machine.ts'
+import { VolumeMachine } from '../../src/features/volumes/machine/volume-machine.ts'
 import { freezerRoot } from '../../src/features/volumes/machine/writers.ts'
+import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { until } from '../machines/until.ts'
 
 export const PACE = { signal: new AbortController().signal, isUrgent: true }
@@ -39,7 +40,7 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
   const cgroups = join(hierarchy, `muster-test-${randomUUID()}`)
   for (const directory of [path, cgroups]) mkdirSync(directory)
   undo.defer(() => rmdirSync(cgroups))
-  const holder = new Holder(join(scratch, 'state'), cgroups)
+  const machine = new VolumeMachine(join(scratch, 'state'), cgroups, SYSTEM_CLOCK)
   const repository = await directoryStore('server', join(scratch, 'server'), () => 'server').findOrCreate(
     'key',
     'shop/till',
@@ -49,9 +50,9 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
 
   async function fetch(snapshot: string, to: string): Promise<string> {
     const order = randomUUID()
-    await holder.handlers.clear({ path: to, bytes: 0 }, PACE.signal)
+    await machine.handlers.clear({ path: to, bytes: 0 }, PACE.signal)
     await lend(repository, { ...TERMS, mayAppend: false }, (lent, signal) =>
-      holder.handlers.fetch({ path: to, repository: lent, snapshot, order }, signal),
+      machine.handlers.fetch({ path: to, repository: lent, snapshot, order }, signal),
     )
     return order
   }
@@ -60,7 +61,7 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
     scratch,
     path,
     cgroups,
-    holder,
+    machine,
     repository,
     sh,
     fetch,
@@ -90,7 +91,7 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
     async save(method: Method = { kind: 'paused', pauseMs: 60_000 }) {
       const about = { at: Date.now(), machine: 'rack-1', volume: 'pvc-1', cluster: 'shop-12' }
       const { given, snapshot } = await lend(repository, TERMS, (lent, signal) =>
-        holder.handlers.save({ path, repository: lent, method, about, isUrgent: true }, signal),
+        machine.handlers.save({ path, repository: lent, method, about, isUrgent: true }, signal),
       )
       return { ...given, snapshot: snapshot ?? '' }
     },
@@ -99,7 +100,7 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
     async restore(snapshot: string): Promise<string> {
       const to = join(scratch, 'disk', 'restored')
       await sh('rm -rf disk/restored')
-      await holder.handlers.swap({ path: to, order: await fetch(snapshot, to) }, PACE.signal)
+      await machine.handlers.swap({ path: to, order: await fetch(snapshot, to) }, PACE.signal)
       return to
     },
   }

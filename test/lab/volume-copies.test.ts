@@ -94,9 +94,9 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
   it('gives the room of its mirror back when others need it', async () => {
     await using rig = await createRig({ size: '64M' })
     await rig.save()
-    await rig.holder.sweep()
+    await rig.machine.sweep()
     expect(await rig.sh('ls disk/.muster/till; fallocate -l 46M disk/other')).toBe('known\nmirror')
-    await rig.holder.sweep()
+    await rig.machine.sweep()
     expect(await rig.sh('ls disk/.muster/till')).toBe('known')
   })
 })
@@ -115,7 +115,7 @@ it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
       ['SIGKILL', 600_000],
     ]) {
       const script = `const { whilePaused } = await import('./src/features/volumes/machine/pause.ts'), fs = await import('node:fs')
-      await whilePaused(['${pod}'], ${limitMs}, '${rig.scratch}/note', async () => {
+      await whilePaused(['${pod}'], ${limitMs}, '${rig.scratch}/note', (await import('./src/host/base/clock.ts')).SYSTEM_CLOCK, async () => {
         fs.rmSync('${rig.path}/alive', { force: true }); fs.writeFileSync('${rig.path}/${signal}', ''); process.kill(process.pid, '${signal}') })`
       const muster = execa(process.execPath, ['--input-type=module', '-e', script], { reject: false })
       for (const file of [signal, 'alive'])
@@ -128,7 +128,7 @@ it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
 it('a restore moves the present data aside, goes on after a cut between its renames, and takes nothing from a pod', async () => {
   await using rig = await createRig()
   const { path } = rig
-  const swap = (order: string) => rig.holder.handlers.swap({ path, order }, PACE.signal)
+  const swap = (order: string) => rig.machine.handlers.swap({ path, order }, PACE.signal)
   await rig.sh('echo old > books', path)
   const { snapshot } = await rig.save()
   await rig.sh('echo new > books', path)

@@ -21,7 +21,7 @@ export const VOLUME_ROUTES = {
     timeoutMs: COMMAND_MS,
     needsServer: true,
   }),
-  /** Begins to save, restore or move a volume. `localVolumes` tells how that goes on. */
+  /** Starts a backup, restore or move. `localVolumes` reports its progress. */
   orderVolume: post('/v1/volumes/orders', 'datastore', {
     request: requestSchema,
     answer: outcomeOf(plannedSchema),

@@ -11,8 +11,8 @@ export class VolumeError extends HintedError {
 }
 
 /** No consistent copy of the volume can be made. */
-export class Misfit extends Error {
-  override readonly name = 'Misfit'
+export class InconsistentCopy extends Error {
+  override readonly name = 'InconsistentCopy'
 }
 
 export const errorOf = (error: unknown): Reason => ({

@@ -1,4 +1,4 @@
-/** The commands of restic, as all its releases from 0.14 on take them: Debian 12 has that one. */
+/** Runs restic commands. They work with restic 0.14, which is Debian 12's version, and later. */
 import { basename, dirname } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
@@ -9,7 +9,7 @@ import { type Pace, runTool } from './tools.ts'
 export interface Repository {
   readonly address: string
   readonly password: string
-  /** For a bucket. */
+  /** Extra arguments and environment variables for an S3 repository. */
   readonly args?: readonly string[]
   readonly env?: Readonly<Record<string, string | undefined>>
 }
@@ -29,7 +29,7 @@ async function restic(
     RESTIC_REPOSITORY: repository.address,
     RESTIC_PASSWORD: repository.password,
     RESTIC_FROM_PASSWORD: repository.password,
-    // Each thread has buffers of its own, and niceness counts only within a cgroup.
+    // One thread limits memory and CPU use; `nice` has no effect on processes in other cgroups.
     ...(pace.isUrgent ? {} : { GOMAXPROCS: '1' }),
   }
   const run = (words: readonly string[]): Promise<string> =>
@@ -46,7 +46,7 @@ async function restic(
 
 export const createRepository = (repository: Repository, pace: Pace) => restic(repository, ['init'], pace)
 
-/** The snapshot has one entry, the directory itself, and so its owner and mode. */
+/** Backs up a directory. The snapshot contains the directory itself, which preserves its owner and mode. */
 export function saveDirectory(
   repository: Repository,
   path: string,
@@ -79,30 +79,30 @@ const listSchema = z.array(
   }),
 )
 
-/** Leaves out those that muster did not make, so they are neither restored nor forgotten. */
+/** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. */
 export async function listSnapshots(repository: Repository, pace: Pace): Promise<Snapshot[]> {
   const all = listSchema.parse(
     JSON.parse(await restic(repository, ['snapshots', '--no-lock', '--json'], pace)) ?? [],
   )
   return all.flatMap(({ id, time, hostname, tags }) => {
-    const said = Object.fromEntries(tags.map((tag) => tag.split('=')))
+    const fields = Object.fromEntries(tags.map((tag) => tag.split('=')))
     return (
       snapshotSchema.safeParse({
-        ...said,
+        ...fields,
         id,
         at: Date.parse(time),
         machine: hostname,
-        bytes: Number(said.bytes),
+        bytes: Number(fields.bytes),
       }).data ?? []
     )
   })
 }
 
-/** Both have the same password, and at most one is a bucket. @param ids none for all that it lacks */
+/** Copies the snapshots `ids`, or all if empty. The repositories share a password, and at most one is in S3. */
 export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], pace: Pace) =>
   restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], pace)
 
-/** @param isTight there is no room for repacking, so only files that nothing needs are deleted */
+/** @param isTight the disk has no space for repacking, so only fully unused pack files are deleted */
 export async function forgetAndPrune(
   repository: Repository,
   ids: readonly string[],
@@ -113,6 +113,6 @@ export async function forgetAndPrune(
   await restic(repository, ['prune', `--max-repack-size=${isTight ? '0' : '1G'}`], pace)
 }
 
-/** Checks the structure, and reads a random part of the data: at least one file of it. */
+/** Checks the repository's structure, and reads a random sample of at least one pack file. */
 export const readBack = (repository: Repository, percent: number, pace: Pace) =>
   restic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], pace)

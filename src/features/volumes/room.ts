@@ -4,20 +4,20 @@ import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { VolumeError } from './errors.ts'
 
 /**
- * The share of a disk that stays free. Below 15 % the kubelet deletes images, and below 5 % that of k3s evicts pods.
- * A restore may take more, because an app waits for it.
+ * The share of a disk that must stay free. The kubelet deletes images below 15%, and with k3s evicts pods below 5%.
+ * A restore may use more space than a backup, because an app is waiting for it.
  */
 const RESERVES = { backup: 0.15, restore: 0.06 } as const
 export type Purpose = keyof typeof RESERVES
 
-/** A fast disk takes some hundred megabytes in this time. */
-const LOOK_MS = 200
+/** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
+const POLL_MS = 200
 
 export class NoRoom extends VolumeError {
   override readonly name = 'NoRoom'
 }
 
-/** @throws NoRoom */
+/** Throws NoRoom if writing `bytes` would leave less free space or fewer inodes than the reserve. */
 export async function requireRoom(directory: string, bytes: number, purpose: Purpose): Promise<void> {
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
   const share = RESERVES[purpose]
@@ -29,7 +29,7 @@ export async function requireRoom(directory: string, bytes: number, purpose: Pur
   )
 }
 
-/** For a program that does not say how much it will write: it is ended when it reaches the reserve. */
+/** Runs a job that writes an unknown amount of data, and aborts it when free space falls to the reserve. */
 export async function withinRoom<T>(
   directory: string,
   purpose: Purpose,
@@ -40,7 +40,7 @@ export async function withinRoom<T>(
   const full = new AbortController()
   const timer = setInterval(
     () => requireRoom(directory, 0, purpose).catch((error: unknown) => full.abort(error)),
-    LOOK_MS,
+    POLL_MS,
   )
   try {
     return await job(AbortSignal.any([signal, full.signal]))

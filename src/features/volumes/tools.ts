@@ -1,30 +1,30 @@
-/** Runs restic, cp and find. None outlives the daemon, so the next daemon is alone with what they worked on. */
+/** Runs restic, cp and find. They are killed when the daemon exits, so they cannot race with a restarted daemon. */
 
 import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
 import { VolumeError } from './errors.ts'
 
 export interface Pace {
   readonly signal: AbortSignal
-  /** An app or a person waits. Other work yields the processor and the disk. */
+  /** True if an app or an operator is waiting. Other work runs at low CPU and I/O priority. */
   readonly isUrgent: boolean
 }
 
 interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
-  /** A file that was deleted while the tool ran is no failure. */
+  /** Ignores errors about files that were deleted while the tool ran. */
   readonly isLive?: boolean
 }
 
-const YIELDING = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
+const LOW_PRIORITY = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
 const VANISHED =
   /no such file or directory|replaced while being copied|at least one source file could not be read/i
-/** How each tool exits when it has done all that it could. */
-const PARTLY: Readonly<Record<string, number>> = { restic: 3, cp: 1, find: 1, du: 1, xargs: 123 }
+/** The exit code with which each tool reports that it skipped some files. */
+const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = { restic: 3, cp: 1, find: 1, du: 1, xargs: 123 }
 
 /** Returns the tool's standard output. Throws the signal's reason, or an error with the tool's standard error. */
 export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {
   const { signal, isUrgent, cwd = '/', env, isLive } = options
   signal.throwIfAborted()
-  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : YIELDING), tool, ...args]
+  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY), tool, ...args]
   const result = await runProgram('setpriv', command, {
     ...options,
     cwd,
@@ -35,16 +35,17 @@ export async function runTool(tool: string, args: readonly string[], options: To
   })
   signal.throwIfAborted()
   const serious = result.stderr.split('\n').filter((line) => line.trim() && !(isLive && VANISHED.test(line)))
-  if (result.ok || (isLive && result.exitCode === PARTLY[tool] && serious.length === 0)) return result.stdout
+  if (result.ok || (isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0))
+    return result.stdout
   if (result.exitCode === 127)
     throw new VolumeError(
       `${tool} is not installed`,
-      'install restic, GNU coreutils, findutils and util-linux there, as by `apt-get install restic`',
+      'install restic, GNU coreutils, findutils and util-linux on that machine, for example with `apt-get install restic`',
     )
   throw new Error(`${tool} failed: ${(serious.slice(0, 4).join('; ') || result.why).slice(0, 600)}`)
 }
 
-/** In a process of its own, since Node would keep the daemon's few threads for files busy. */
+/** Deletes a directory with rm, because fs.rm would occupy the daemon's small libuv thread pool. */
 export async function removeTree(path: string): Promise<void> {
   await runTool('rm', ['-rf', '--one-file-system', '--', path], {
     signal: new AbortController().signal,

@@ -37,7 +37,7 @@ import { execInContainer } from './kubernetes/exec.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
-import { Holder } from './machine/volume-machine.ts'
+import { VolumeMachine } from './machine/volume-machine.ts'
 import { freezerRoot } from './machine/writers.ts'
 
 export interface VolumesOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'members'> {
@@ -73,7 +73,7 @@ export class Volumes {
       status,
       log,
     } = options
-    const holder = new Holder(join(stateDirectory, 'volumes'), freezerRoot())
+    const holder = new VolumeMachine(join(stateDirectory, 'volumes'), freezerRoot(), options.clock)
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: errorOf(error).message })
       return backOffMs(failures, BUSY_MS, IDLE_MS)

@@ -1,4 +1,4 @@
-/** Follows an order to its end. The servers carry it out, so it goes on if this command is ended. */
+/** Shows the progress of a backup, restore or move. The job runs on the servers, and outlives this command. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -7,10 +7,10 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
-const LOOK_MS = 1_000
-/** An election, or a restart of Kubernetes, is over in this time. */
+const POLL_MS = 1_000
+/** How long to keep polling without a response. It covers a leader election or a restart of Kubernetes. */
 const PATIENCE_MS = 120_000
-/** A line that differs only in its amount comes this often. */
+/** The minimum interval between progress lines that differ only in their byte count. */
 const REPEAT_MS = 5_000
 
 export function accepted<T extends { ok: true }>(
@@ -28,7 +28,7 @@ export async function followOrder(
 ): Promise<{ message: string; volume: ListedVolume }> {
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
-  for (; performance.now() - heardAt < PATIENCE_MS; await sleep(LOOK_MS)) {
+  for (; performance.now() - heardAt < PATIENCE_MS; await sleep(POLL_MS)) {
     const answer = await client
       .routes(VOLUME_ROUTES)
       .localVolumes({ brief: '1' })
@@ -49,7 +49,7 @@ export async function followOrder(
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `it is not known what became of ${claim}`,
+    `the result of the job on ${claim} is unknown`,
     'the servers finish or undo it by themselves: see `muster volume list`',
   )
 }

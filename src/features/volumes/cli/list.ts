@@ -1,3 +1,4 @@
+/** Implements `muster volume list`. */
 import type { Command } from 'commander'
 import {
   type Context,
@@ -16,15 +17,15 @@ import { accepted } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
 
 const HELP = `
-A consistent copy is what a power cut would have left. A live one was made while the app wrote. The size is that at the
-backup. What muster does not save is named below the table.
+A "consistent" backup has the files as they would be after a power failure. A "live" backup was made while the app was
+writing. Sizes are those of the backups. Volumes that muster cannot back up are listed below the table.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers. With --json {"ok", "volumes": […], "unsaved": […]},
+Exit codes: 0 success, 1 failure, 2 wrong usage, 3 no daemon answers. With --json {"ok", "volumes": […], "unsaved": […]},
 or for one claim {"ok", "backups": […], "silent": […]}.`
 
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
-    .argument('[claim]', `list the backups of this one: ${CLAIM_HELP}`)
+    .argument('[claim]', `list the backups of this claim: ${CLAIM_HELP}`)
     .summary('list the volumes, or the backups of one')
     .description('Lists each volume with its machine, its size, and the age of its newest backup.')
     .addHelpText('after', HELP)
@@ -45,7 +46,7 @@ export function addVolumeList(volume: Command, context: Context): void {
 function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
   const row = ({ claim, machine, isAlive, isScheduled, backup, places, order }: ListedVolume): string[] => [
     claim,
-    isAlive ? machine : `${machine} (away)`,
+    isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
     `${backup === null ? 'none' : `${durationText(now - backup.at)} ago`}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : KIND_TEXT[backup.kind],
@@ -84,6 +85,6 @@ function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
     ...(rows.length === 0
       ? ['no backup was found']
       : table(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
-    ...silent.map(({ name, why }) => `those on ${name} are not known: ${why}`),
+    ...silent.map(({ name, why }) => `cannot list all backups on ${name}: ${why}`),
   ]
 }

@@ -1,3 +1,4 @@
+/** Offers to move the volumes off a reachable machine before it is removed or reset. */
 import { nullIfUnanswered } from '../../../cli/framework/affected-volumes.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { askFirst, isYes } from '../../../cli/terminal/confirm.ts'
@@ -6,7 +7,7 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followOrder } from './follow.ts'
 
-/** Asks a person who is about to take a living machine away. A move that fails ends their command. */
+/** Throws if a move fails, which aborts the removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
   const answer = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }).catch(nullIfUnanswered)
   const claims = answer?.ok

@@ -1,4 +1,4 @@
-/** `muster volume restore` and `move`. A move is a restore of a backup that is made once the app has stopped. */
+/** Implements `muster volume restore` and `muster volume move`. */
 
 import type { Command } from 'commander'
 import { withYesOption } from '../../../cli/framework/cluster-command.ts'
@@ -29,27 +29,27 @@ interface Options extends JsonOption, SocketOption {
 }
 
 const HELP = `
-The present data is moved aside, and nothing is deleted. The servers go on if you end the command. After a power cut
-they finish or undo what was begun, and you can run it again.
+The volume's current data is set aside, not deleted. The job continues on the servers if you interrupt this command.
+After a power failure the servers complete or undo the job, and you can run the command again.
 
 Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
 {"ok": true, "message"}.
 
 Examples:`
 
-const verb = (volume: Command, name: string): Command =>
+const subcommand = (volume: Command, name: string): Command =>
   withYesOption(withSocket(withJson(volume.command(name)))).argument('<claim>', CLAIM_HELP)
 
 export function addVolumeRestore(volume: Command, context: Context): void {
-  verb(volume, 'restore')
-    .summary('bring a volume back from a backup')
+  subcommand(volume, 'restore')
+    .summary('restore a volume from a backup')
     .description('Restores a volume from its newest backup, and restarts its app.')
     .option(
       '--at <time>',
       'take the newest backup up to this time, such as 2026-12-20T07:30Z, or of this age, such as 3h',
     )
-    .option('--on <node>', 'the machine (default: its own if that is alive, else another)')
-    .option('--live', 'also take a live copy of a volume that did not fit the pause')
+    .option('--on <node>', 'the target machine (default: the current machine if it is reachable)')
+    .option('--live', 'also consider backups that are listed as "live, may be corrupt"')
     .addHelpText(
       'after',
       `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2`,
@@ -58,7 +58,7 @@ export function addVolumeRestore(volume: Command, context: Context): void {
 }
 
 export function addVolumeMove(volume: Command, context: Context): void {
-  verb(volume, 'move')
+  subcommand(volume, 'move')
     .summary('move a volume and its app to another machine')
     .description('Stops the app, moves its volume with all data, and starts the app there.')
     .option('--to <node>', 'the machine (default: one that has few volumes)')
@@ -83,7 +83,7 @@ async function transfer(
   const lines = planLines(claim, planned, io.now())
   if (isAsked) {
     await confirm(lines.join('\n'), io)
-    // A backup that was made while the person thought is not the one that they agreed to.
+    // Pin the confirmed backup, because a newer backup may have been made during the prompt.
     planned = accepted(
       await client
         .routes(VOLUME_ROUTES)
@@ -110,7 +110,7 @@ function planLines(claim: string, { from, to, backup, pods, warnings }: Planned,
       : [
           `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,
           ...CAVEATS[backup.kind],
-          `${claim} goes back to it, on ${to}. The app will lack what it wrote since; its present data is moved aside.`,
+          `${claim} will be restored on ${to}, without the changes made since the backup. Its current data is set aside.`,
         ]
   return [
     ...what,

@@ -1,3 +1,4 @@
+/** Implements `muster volume save`. */
 import type { Command } from 'commander'
 import {
   type Context,
@@ -14,7 +15,7 @@ import { accepted, followOrder } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
 
 const HELP = `
-Exit codes: 0 fine, 1 it failed, or the backup has a problem, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 the backup failed or has a problem, 2 wrong usage, 3 no daemon answers. With --json
 {"ok": true, "volume"}.`
 
 export function addVolumeSave(volume: Command, context: Context): void {

@@ -1,4 +1,4 @@
-/** Claims, times and backups, as people write and read them. */
+/** Parses and formats the claim names, times and backup kinds of `muster volume`. */
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { durationMs } from '../../../core/base/duration.ts'
@@ -18,14 +18,14 @@ export function parseClaim(word: string): string {
 
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:UTC|(Z|[+-]\d\d:?\d\d))?$/
 
-/** A day or a minute means its end, so that a backup made in it counts. Without a zone it is this computer's. */
+/** Parses an age or a time, which is local by default. A day or minute means its end, to include its backups. */
 export function parseTime(text: string, now: Date): number {
   const ago = durationMs(text.replace(/ ago$/, ''))
   if (ago !== null) return now.getTime() - ago
   const [, day, minute = '23:59', second = ':59', zone = text.endsWith('UTC') ? 'Z' : ''] =
     TIME.exec(text) ?? []
   const at = day === undefined ? Number.NaN : Date.parse(`${day}T${minute}${second}${zone}`)
-  // Date takes 30 February for a day in March.
+  // Date.parse accepts 30 February as a day in March, so check that the date round-trips.
   if (!Number.isNaN(at) && timeText(Date.parse(`${day}`)).startsWith(`${day}`)) return at
   throw new UsageError(
     `${JSON.stringify(text)} is not a time`,

@@ -1,6 +1,6 @@
-/** Makes a volume's mirror what a power cut would have left: it copies ahead, pauses the pods, and copies the rest. */
-import { setTimeout as sleep } from 'node:timers/promises'
-import { Misfit } from '../errors.ts'
+/** Makes a crash-consistent copy of a volume: it copies while the app runs, then pauses the pods and copies the rest. */
+import type { Clock } from '../../../host/base/clock.ts'
+import { InconsistentCopy } from '../errors.ts'
 import type { Pace } from '../tools.ts'
 import { Mirror } from './mirror.ts'
 import { whilePaused } from './pause.ts'
@@ -9,23 +9,24 @@ import { mappedInodes, writersOf } from './writers.ts'
 
 export interface CopyOptions extends Pace {
   readonly volume: string
-  /** For the mirror. */
+  /** The directory that holds the mirror. */
   readonly directory: string
   readonly pauseMs: number
   readonly cgroups: string
   readonly pauseNote: string
+  readonly clock: Clock
 }
 
-/** One attempt may meet a checkpoint or a pod's start. */
+/** An attempt can fail by coinciding with a database checkpoint or the start of a pod. */
 const ATTEMPTS = 2
-/** The app catches up in between. */
+/** The delay between two attempts, in which the app works off the requests that queued during the pause. */
 const BETWEEN_MS = 5_000
-/** During a longer copy ahead, so much has changed that another is worth it. */
+/** If the copy before the pause takes longer than this, it is repeated to leave fewer changes for the pause. */
 const AHEAD_MS = 5_000
 
-/** @throws Misfit or NoRoom */
+/** @throws InconsistentCopy or NoRoom */
 export async function copyConsistently(options: CopyOptions): Promise<{ path: string; pausedMs: number }> {
-  const mirror = new Mirror(options.volume, options.directory)
+  const mirror = new Mirror(options.volume, options.directory, options.clock)
   await mirror.open()
   try {
     for (let attempts = 1; ; attempts++) {
@@ -33,7 +34,7 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
         return { path: mirror.path, pausedMs: await attempt(mirror, options) }
       } catch (error) {
         if (options.signal.aborted || attempts === ATTEMPTS) throw error
-        await sleep(error instanceof Misfit ? BETWEEN_MS : 0, null, { signal: options.signal })
+        await options.clock.sleep(error instanceof InconsistentCopy ? BETWEEN_MS : 0, options.signal)
       }
     }
   } finally {
@@ -43,26 +44,26 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
 
 async function attempt(
   mirror: Mirror,
-  { volume, cgroups, pauseMs, pauseNote, signal, isUrgent }: CopyOptions,
+  { volume, cgroups, pauseMs, pauseNote, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const pace = { signal, isUrgent }
   const writers = () => writersOf(volume, cgroups)
   const copyAhead = async () =>
     mirror.update(await readTree(mirror.path, pace), async () => mappedInodes(await writers()), pace)
-  const began = performance.now()
+  const began = clock.monotonic()
   await copyAhead()
-  if (performance.now() - began > AHEAD_MS) await copyAhead()
+  if (clock.monotonic() - began > AHEAD_MS) await copyAhead()
 
   const present = await readTree(mirror.path, pace)
   const pods = await writers()
   const copyRest = async (rest: Pace): Promise<void> => {
     const copied = await mirror.update(present, () => mappedInodes(pods), rest)
-    // That would be a pod that has just started, or a program of the machine itself.
+    // A difference means that a newly started pod or a host process wrote during the copy.
     if (!isSameTree(copied, await readTree(volume, rest)))
-      throw new Misfit('something that muster cannot pause writes to it')
+      throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
   }
   if (pods.length > 0)
-    return await whilePaused(pods, pauseMs, pauseNote, (paused) =>
+    return await whilePaused(pods, pauseMs, pauseNote, clock, (paused) =>
       copyRest({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),
     )
   await copyRest(pace)

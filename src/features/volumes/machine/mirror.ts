@@ -1,14 +1,15 @@
 /**
- * A copy of a volume on the same disk, which stays from one backup to the next. An update deletes or patches what may
- * have changed, and has cp fill in what is missing. If nothing writes meanwhile, the mirror then equals the volume.
+ * Maintains a mirror: a local copy of a volume that is kept between backups. An update deletes or patches the files
+ * that may have changed, and then runs cp to add the missing files.
  *
- * A file counts as unchanged if it has the stamp with which it was copied, and that stamp could be trusted: the file
- * was not mapped for writing, and had not just been changed. A later mapping stamps the file at its first write.
+ * A file is skipped if its stamp (inode, size and ctime) is the same as when it was copied. A stamp is trusted only if
+ * the file was neither memory-mapped for writing nor recently changed. A later mapping updates ctime at its first write.
  */
 import { constants } from 'node:fs'
 import { copyFile, mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import * as z from 'zod'
+import type { Clock } from '../../../host/base/clock.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { bootId } from '../../../host/state/identity/fingerprint.ts'
 import { requireRoom } from '../room.ts'
@@ -16,13 +17,13 @@ import { type Pace, runTool } from '../tools.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
-/** Time stamps are coarse, and a write is stamped when it begins. */
+/** A newer ctime is not trusted, because timestamps are coarse and are set when a write begins. */
 const SETTLED_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
-/** `cp --update` leaves a file alone that is this much newer. */
+/** A patched file gets an mtime this far in the future, so that `cp --update` skips it. */
 const AHEAD_MS = 86_400_000
 
-/** Nothing here is synced, so after a reboot no stamp counts. */
+/** The mirror is never synced to disk, so stamps from an earlier boot are discarded. */
 const stampsSchema = z.object({
   boot: z.string().refine((boot) => boot === bootId()),
   stamps: z.array(z.tuple([z.string(), z.string()])),
@@ -32,13 +33,14 @@ export class Mirror {
   readonly path: string
   readonly #volume: string
   readonly #stampsFile: string
+  readonly #clock: Clock
   readonly #buffers = patchBuffers()
   #trusted = new Map<string, string>()
-  /** The file system copies without writing the data again, as XFS and btrfs do. */
+  /** Whether the file system supports reflinks, as XFS and btrfs do. */
   #clones = false
 
-  /** @param directory is the mirror's alone */
-  constructor(volume: string, directory: string) {
+  constructor(volume: string, directory: string, clock: Clock) {
+    this.#clock = clock
     this.#volume = volume
     this.path = join(directory, 'of', basename(volume))
     this.#stampsFile = join(directory, 'stamps.json')
@@ -48,7 +50,7 @@ export class Mirror {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
     const text = await readFile(this.#stampsFile, 'utf8').catch(() => '')
     this.#trusted = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
-    // If the daemon dies during an update, the next one trusts nothing.
+    // Invalidate the stored stamps, in case the daemon crashes during the update.
     await writeFile(this.#stampsFile, 'null')
     const clone = `${this.#stampsFile}.clone`
     this.#clones = await copyFile(this.#stampsFile, clone, constants.COPYFILE_FICLONE_FORCE).then(
@@ -63,12 +65,12 @@ export class Mirror {
   }
 
   /**
-   * @param present what the mirror has now. The caller reads it, so that this takes nothing of a pause
-   * @param findMapped gives the inodes that are mapped for writing
-   * @returns the volume as it was at the beginning
+   * Updates the mirror, and returns the volume's listing from before the copy.
+   * @param present the mirror's current listing, which the caller reads before it pauses the pods
+   * @param findMapped returns the inodes that are memory-mapped for writing
    */
   async update(present: Tree, findMapped: () => Promise<ReadonlySet<string>>, pace: Pace): Promise<Tree> {
-    const settledAt = Date.now() - SETTLED_MS
+    const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await findMapped()
     const wanted = await readTree(this.#volume, pace)
     if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
@@ -118,12 +120,12 @@ export class Mirror {
     if (this.#clones || !isLargeFile(entry) || !isLargeFile(copy)) return false
     const target = pathIn(this.path, path)
     if (!(await patchFile(pathIn(this.#volume, path), target, entry, this.#buffers, signal))) return false
-    await utimes(target, new Date(), new Date(Date.now() + AHEAD_MS))
+    await utimes(target, 0, new Date(this.#clock.now() + AHEAD_MS))
     return true
   }
 }
 
-/** cp is better at hard links, and at files that are mostly holes. */
+/** Whether a file is worth patching in place. Hard-linked and mostly sparse files are left to cp. */
 const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   entry?.type === 'f' &&
   entry.links === 1 &&
@@ -132,7 +134,7 @@ const isLargeFile = (entry: Entry | undefined): entry is Entry =>
 
 const diskBytesOf = (tree: Tree): number => tree.values().reduce((sum, { diskBytes }) => sum + diskBytes, 0)
 
-/** It is not ended early: xargs would leave its command running, into the next update. */
+/** Runs a command on many paths. It ignores the abort signal, because killing xargs would leave the command running. */
 async function forEach(
   paths: readonly string[],
   cwd: string,

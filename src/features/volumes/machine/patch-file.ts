@@ -1,12 +1,12 @@
-/** Brings the copy of a large file up to date. Reading both is faster than writing one, and spares the disk. */
+/** Updates the copy of a large file by writing only the changed blocks, which is faster than copying it again. */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { Entry } from './tree.ts'
 
 const READ_BYTES = 4 * 1024 ** 2
 const WRITE_BYTES = 128 * 1024
-/** The app may have put a link or a pipe in the file's place. */
-const CAREFULLY = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+/** The app may have replaced the file with a symlink or a FIFO since it was listed. */
+const SAFE_READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 
 export const patchBuffers = () => [Buffer.allocUnsafe(READ_BYTES), Buffer.allocUnsafe(READ_BYTES)] as const
 
@@ -18,7 +18,7 @@ export async function patchFile(
   [wanted, present]: ReturnType<typeof patchBuffers>,
   signal: AbortSignal,
 ): Promise<boolean> {
-  await using from = await open(source, CAREFULLY).catch(() => null)
+  await using from = await open(source, SAFE_READ_FLAGS).catch(() => null)
   const found = await from?.stat({ bigint: true })
   if (from === null || !found?.isFile() || String(found.ino) !== inode) return false
   await using to = await open(copy, 'r+')

@@ -1,32 +1,32 @@
-/** Lists a directory with all below it. Paths are relative, and in Latin-1: one character for each byte. */
-import { setImmediate as breathe } from 'node:timers/promises'
-import { Misfit } from '../errors.ts'
+/** Lists a directory recursively. Paths are relative, and decoded as Latin-1 to preserve names that are not UTF-8. */
+import { setImmediate } from 'node:timers/promises'
+import { InconsistentCopy } from '../errors.ts'
 import { type Pace, runTool } from '../tools.ts'
 
 export interface Entry {
-  /** As find names it: `f` for a file, `d` for a directory. */
+  /** The file type as in `find -type`: `f` for a file, `d` for a directory. */
   readonly type: string
   readonly inode: string
   readonly links: number
-  /** What it takes on the disk, which is less than its size if it has holes. */
+  /** The allocated disk space, which is less than `size` for a sparse file. */
   readonly diskBytes: number
   readonly size: number
   readonly changedAt: number
-  /** Inode, size and ctime, which no program can set back. */
+  /** Inode, size and ctime, for change detection. Unlike mtime, ctime cannot be set by a program. */
   readonly stamp: string
 }
 export type Tree = ReadonlyMap<string, Entry>
 
-/** Listing more takes several seconds, and hundreds of megabytes. */
+/** A larger listing would take several seconds and hundreds of megabytes of memory. */
 const ENTRIES_MAX = 500_000
-/** The daemon's heartbeats go out in between. */
+/** Parsing yields to the event loop after this many entries, so that heartbeats are not delayed. */
 const ENTRIES_AT_ONCE = 10_000
 
 export async function readTree(directory: string, pace: Pace): Promise<Tree> {
   const args = ['.', '-xdev', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
   const output = await runTool('find', args, { ...pace, cwd: directory, isLive: true, encoding: 'latin1' })
   const fields = output.split('\0')
-  if (fields.length > 2 * ENTRIES_MAX) throw new Misfit(`it has more than ${ENTRIES_MAX} files`)
+  if (fields.length > 2 * ENTRIES_MAX) throw new InconsistentCopy(`it has more than ${ENTRIES_MAX} files`)
   const tree = new Map<string, Entry>()
   for (let at = 0; at + 1 < fields.length; at += 2) {
     const [type = '', inode = '', links, blocks, size, changed] = fields[at]?.split(' ') ?? []
@@ -39,7 +39,7 @@ export async function readTree(directory: string, pace: Pace): Promise<Tree> {
       changedAt: 1_000 * Number(changed),
       stamp: `${inode} ${size} ${changed}`,
     })
-    if (tree.size % ENTRIES_AT_ONCE === 0) await breathe()
+    if (tree.size % ENTRIES_AT_ONCE === 0) await setImmediate()
   }
   return tree
 }

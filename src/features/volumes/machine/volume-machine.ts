@@ -1,23 +1,24 @@
 /**
- * What the machine that has a volume does when a server asks. It starts nothing by itself, so an old copy is never
- * saved. Its files are beside the volume, where a rename or a clone reaches them:
+ * Handles the servers' requests on the machine that stores a volume. It never starts a backup itself, so a stale copy
+ * is never backed up. Its working files are next to the volume, so that renames and reflinks work:
  *
  *     DIR                      the volume
- *     DIR.aside-TIME           what it had before a restore or a move; only people delete it
- *     .muster/DIR/known        says that muster has saved or restored DIR on this disk
+ *     DIR.aside-TIME           the data from before a restore or move; only an operator deletes it
+ *     .muster/DIR/known        marks that muster has backed up or restored DIR on this disk
  *     .muster/DIR/mirror/      see mirror.ts
- *     .muster/DIR/incoming/    a restore: `part`, and once it is whole and synced, the order's ID
+ *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the order's ID once synced
  */
 import { existsSync } from 'node:fs'
 import { readdir, readFile, realpath, rename, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { Asks, CallHandlers } from '../calls.ts'
 import type { Saved } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
-import { Misfit, VolumeError } from '../errors.ts'
+import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
 import { NoRoom, requireRoom, withinRoom } from '../room.ts'
 import { type Pace, removeTree, runTool } from '../tools.ts'
@@ -25,24 +26,26 @@ import { copyConsistently } from './consistent-copy.ts'
 import { thawNoted } from './pause.ts'
 import { writersOf } from './writers.ts'
 
-/** A mirror that no backup has used for this long is not worth its room. */
+/** A mirror that no backup has used for this long is deleted. */
 const UNUSED_MS = 2 * DAY_MS
 
 const beside = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
 
-export class Holder {
+export class VolumeMachine {
   readonly #directory: string
   readonly #cgroups: string
+  readonly #clock: Clock
   readonly #pauseNote: string
-  /** It names the volumes that have a mirror, one in a line. */
+  /** This file lists the paths of the volumes that have a mirror, one per line. */
   readonly #mirrorsFile: string
-  /** By the volume's path. */
-  readonly #turns = new Map<string, SerialQueue>()
-  /** One copy at a time: two volumes may have the same pod, and one pause would end the other. */
+  /** One request queue per volume path. */
+  readonly #queues = new Map<string, SerialQueue>()
+  /** Copies run one at a time: two volumes may share a pod, and the end of one pause would also end the other. */
   readonly #copies = new SerialQueue()
 
-  constructor(directory: string, cgroups: string) {
+  constructor(directory: string, cgroups: string, clock: Clock) {
+    this.#clock = clock
     this.#directory = directory
     this.#cgroups = cgroups
     this.#pauseNote = join(directory, 'paused')
@@ -51,34 +54,35 @@ export class Holder {
   }
 
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
-    look: this.#inTurn(async ({ path }) =>
+    look: this.#queued(async ({ path }) =>
       !existsSync(path) ? 'missing' : existsSync(beside(path, 'known')) ? 'known' : 'unknown',
     ),
-    save: this.#inTurn((asked, signal) => this.#save(asked, signal)),
-    clear: this.#inTurn(clear),
-    fetch: this.#inTurn(fetchBeside),
-    swap: this.#inTurn((asked) => this.#swap(asked)),
-    retire: this.#inTurn(async ({ path }) => {
+    save: this.#queued((request, signal) => this.#save(request, signal)),
+    clear: this.#queued(clear),
+    fetch: this.#queued(fetchBeside),
+    swap: this.#queued((request) => this.#swap(request)),
+    retire: this.#queued(async ({ path }) => {
       await this.#requireUnused(path)
-      const aside = await moveAside(path)
+      const aside = await moveAside(path, this.#clock)
       await removeTree(beside(path))
       return aside
     }),
   }
 
-  /** Deletes the mirrors of volumes that are gone, those that are not used, and those whose room is needed. */
+  /** Deletes a mirror if its volume is gone, if it is unused, or if its disk is nearly full. */
   async sweep(): Promise<void> {
     for (const path of await this.#mirrored()) {
       const isNeedless = async (): Promise<boolean> => {
         const stamps = await stat(beside(path, 'mirror', 'stamps.json')).catch(() => null)
-        if (stamps === null || !existsSync(path) || Date.now() - stamps.mtimeMs > UNUSED_MS) return true
+        if (stamps === null || !existsSync(path) || this.#clock.now() - stamps.mtimeMs > UNUSED_MS)
+          return true
         return await requireRoom(path, 0, 'backup').then(
           () => false,
           () => true,
         )
       }
       if (existsSync(beside(path, 'mirror')) && (await isNeedless()))
-        await this.#turnOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
+        await this.#queueOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
     }
   }
 
@@ -86,20 +90,20 @@ export class Holder {
     return (await readFile(this.#mirrorsFile, 'utf8').catch(() => '')).match(/^\/.+$/gm) ?? []
   }
 
-  #turnOf(path: string): SerialQueue {
-    const turn = this.#turns.get(path) ?? new SerialQueue()
-    this.#turns.set(path, turn)
-    return turn
+  #queueOf(path: string): SerialQueue {
+    const queue = this.#queues.get(path) ?? new SerialQueue()
+    this.#queues.set(path, queue)
+    return queue
   }
 
-  #inTurn<Asked extends { readonly path: string }, Given>(
-    job: (asked: Asked, signal: AbortSignal) => Promise<Given>,
+  #queued<Request extends { readonly path: string }, Result>(
+    job: (request: Request, signal: AbortSignal) => Promise<Result>,
   ) {
-    return async (asked: Asked, signal: AbortSignal): Promise<Given> => {
-      const path = await realpath(asked.path).catch(() => resolve(asked.path))
-      return await this.#turnOf(path).run(async () => {
+    return async (request: Request, signal: AbortSignal): Promise<Result> => {
+      const path = await realpath(request.path).catch(() => resolve(request.path))
+      return await this.#queueOf(path).run(async () => {
         signal.throwIfAborted()
-        return await job({ ...asked, path }, signal)
+        return await job({ ...request, path }, signal)
       })
     }
   }
@@ -122,7 +126,7 @@ export class Holder {
             misfit: null,
           } as const)
     const bytes = Number.parseInt(await runTool('du', ['-sbx', source], { ...pace, isLive: true }), 10)
-    // restic goes by time stamps, which miss writes through memory. The mirror has none, and a move must lose none.
+    // restic detects changes by timestamps, which miss mmap writes. A move must lose nothing, so it rereads all files.
     const distrustsTimes = method.kind === 'stopped'
     await saveDirectory(
       repository,
@@ -152,12 +156,13 @@ export class Holder {
           pauseMs,
           cgroups: this.#cgroups,
           pauseNote: this.#pauseNote,
+          clock: this.#clock,
         }),
       )
       return { source: path, kind: 'consistent', pausedMs, misfit: null }
     } catch (error) {
       pace.signal.throwIfAborted()
-      if (!(error instanceof Misfit)) await removeTree(directory)
+      if (!(error instanceof InconsistentCopy)) await removeTree(directory)
       const misfit = `${error instanceof NoRoom ? 'there is no room for a copy: ' : ''}${errorText(error)}`
       return { source: volume, kind: 'unfit', pausedMs: 0, misfit: misfit.slice(0, 1_000) }
     }
@@ -166,11 +171,11 @@ export class Holder {
   async #swap({ path, order }: Asks<'swap'>): Promise<string | null> {
     const incoming = beside(path, 'incoming', order)
     const [restored] = await readdir(incoming)
-    // The empty directory stays, to say that this was done.
+    // An empty directory means that this swap has already been done.
     if (restored === undefined) return null
     await this.#requireUnused(path)
     await markKnown(path)
-    const aside = await moveAside(path)
+    const aside = await moveAside(path, this.#clock)
     try {
       await rename(join(incoming, restored), path)
     } catch (error) {
@@ -217,7 +222,7 @@ async function fetchBeside(
     await withinRoom(part, 'restore', ended, (signal) =>
       restoreSnapshot(repository, snapshot, part, { signal, isUrgent: true }),
     )
-    // Another machine made it. A link in the volume's place would give the pod any directory of this one.
+    // The snapshot is untrusted: a symlink in place of the volume would expose any host directory to the pod.
     const [top, ...more] = await readdir(part, { withFileTypes: true })
     if (!top?.isDirectory() || more.length > 0)
       throw new VolumeError('that backup is not one directory', 'choose another with --at')
@@ -230,9 +235,9 @@ async function fetchBeside(
   }
 }
 
-async function moveAside(path: string): Promise<string | null> {
+async function moveAside(path: string, clock: Clock): Promise<string | null> {
   if (!existsSync(path)) return null
-  const aside = `${path}.aside-${new Date().toISOString().replaceAll(/[-:]/g, '')}`
+  const aside = `${path}.aside-${new Date(clock.now()).toISOString().replaceAll(/[-:]/g, '')}`
   await rename(path, aside)
   await syncDirectory(dirname(path))
   return aside

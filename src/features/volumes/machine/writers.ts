@@ -1,19 +1,19 @@
-/** Finds the pods that can write to a volume. The kernel is asked, because what Kubernetes says may be a moment old. */
+/** Finds the pods that can write to a volume. It reads /proc and cgroups, because the Kubernetes API may be stale. */
 import { existsSync } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
 
-/** The hierarchy that has the freezer, in cgroups v1 or v2. */
+/** Returns the root of the cgroup hierarchy that has the freezer, for cgroup v1 or v2. */
 export const freezerRoot = (): string =>
   existsSync('/sys/fs/cgroup/freezer') ? '/sys/fs/cgroup/freezer' : '/sys/fs/cgroup'
 
-/** `kubepods/burstable/podUID`, or with systemd `kubepods.slice/…/kubepods-burstable-podUID.slice`. */
+/** Matches a pod's cgroup: `kubepods/burstable/podUID`, or with systemd `kubepods-burstable-podUID.slice`. */
 const POD = /pod[0-9a-f_-]{32,36}(\.slice)?$/
-/** Enough for a kubelet with a `--cgroup-root` of two levels. */
+/** The depth of the search for pod cgroups. It allows for a kubelet `--cgroup-root` of two levels. */
 const DEPTH_MAX = 5
 
-/** Processes and groups end at any moment. */
+/** Reads a file, or returns an empty string, because a process or cgroup can disappear at any moment. */
 const textOf = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
 
 async function groupsIn(group: string): Promise<string[]> {
@@ -27,7 +27,7 @@ async function podsIn(group: string, depth: number): Promise<string[]> {
   return (await Promise.all(below.map((each) => podsIn(each, depth + 1)))).flat()
 }
 
-/** @returns the IDs of processes, in one list for each container */
+/** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
 async function processesIn(group: string): Promise<string[][]> {
   const own = (await textOf(join(group, 'cgroup.procs'))).split('\n').filter((pid) => pid !== '')
   return [own, ...(await Promise.all((await groupsIn(group)).map(processesIn))).flat()]
@@ -41,10 +41,7 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
   return []
 }
 
-/**
- * @param path has no symbolic links
- * @returns the cgroups of the pods that have mounted it, or a part of it, for writing
- */
+/** Returns the cgroups of the pods that mount `path` or a subdirectory read-write. `path` must have no symlinks. */
 export async function writersOf(path: string, cgroups: string): Promise<string[]> {
   const disk = mountOf(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`no file system has ${path}`)
@@ -53,7 +50,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
     source === disk.source &&
     !isReadOnly &&
     join(root, '/').startsWith(within) &&
-    // Monitors and storage drivers see the kubelet's own mounts of all volumes.
+    // Ignore monitoring and CSI pods, which see every volume through the kubelet's directory.
     !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
   const writers: string[] = []
   for (const pod of await podsIn(cgroups, 0)) {
@@ -63,7 +60,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
   return writers
 }
 
-/** The inodes that these pods can write through memory, which need not change any time stamp. */
+/** Returns the inodes that the pods have memory-mapped for writing. Such writes may not update any timestamp. */
 export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
   const inodes = new Set<string>()
   for (const pid of (await Promise.all(pods.map(processesIn))).flat(2))
