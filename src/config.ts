@@ -1,5 +1,5 @@
 /**
- * The only reader of settings, in files and environment. Returns a complete NodeConfig, or throws all faults.
+ * Reads all settings from files and the environment. Returns a complete NodeConfig, or throws all errors at once.
  *
  *     files ─▶ documents ─▶ `muster:` of each, checked ─▶ merged ─┬▶ token ─▶ settings
  *                        └▶ Kairos' blocks ─▶ table ──────────────┘
@@ -53,36 +53,36 @@ export { isKairos } from './config/reading/config-files.ts'
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token
-  /** What earlier releases read out of the same file, if it differs; see {@link asBootstrapped}. */
+  /** Other tokens that earlier releases parsed from the same file. See {@link asBootstrapped}. */
   readonly formerTokens: readonly Token[]
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
-  /** Those warnings that concern the cluster's settings; a daemon does not show them. */
+  /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
-  /** They prevent founding a cluster or, with a pinned token, joining one. Thrown unless `mayBeMember`. */
+  /** Errors that block forming a cluster (or joining, with a pinned token). They are thrown unless `mayBeMember`. */
   readonly newcomerErrors: readonly ConfigIssue[]
-  /** For all other machines. */
+  /** The local manifests that this machine serves to the other machines. */
   readonly manifests: readonly LocalManifest[]
-  /** Cluster-wide settings that no file names, such as `admission`, `k3s.flannel`. */
+  /** The cluster-wide settings that no file sets, such as `admission` or `k3s.flannel`. */
   readonly unsaid: readonly string[]
-  /** In merge order. */
+  /** The paths of the configuration files, in merge order. */
   readonly sources: readonly string[]
 }
 
 export interface ConfigInputs {
-  /** From --config; if none, those of MUSTER_CONFIG, else the default places. */
+  /** The files from --config. If the list is empty, MUSTER_CONFIG or the default locations are used. */
   readonly files: readonly string[]
-  /** MUSTER_CONFIG, MUSTER_TOKEN_FILE, MUSTER_STATE, MUSTER_SOCKET. */
+  /** Environment variables, such as MUSTER_CONFIG, MUSTER_TOKEN_FILE, MUSTER_STATE and MUSTER_SOCKET. */
   readonly env: Readonly<Record<string, string | undefined>>
-  /** Win over environment and files. */
+  /** Command-line flags, which override the environment and the files. */
   readonly flags: HostFlags
-  /** Of the default places; for tests. */
+  /** The root directory for the default configuration locations. Tests override it. */
   readonly root?: string
-  /** {@link NodeConfig.newcomerErrors} do not stop a member. */
+  /** Return {@link NodeConfig.newcomerErrors} instead of throwing, because they must not stop an existing member. */
   readonly mayBeMember?: boolean
-  /** Other machines have the files that it names. */
+  /** The configuration is for other machines, so the files that it refers to may be missing on this machine. */
   readonly isForOthers?: boolean
-  /** For a disk image: the manifests with absolute paths, as far as they were read from its system. */
+  /** When building a disk image: the manifests read from its root file system so far, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
@@ -118,7 +118,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
   const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, faults, texts)
   const isPartial = faults.length > 0
-  // A fault for each missing setting would help nobody.
+  // If no file is readable, report only that error instead of one error for each missing setting.
   if (documents.length === 0 && isPartial)
     throw new ConfigError(faults.map((fault) => explained(fault, texts)))
   const blocks = documents.flatMap((document) => readMusterBlock(document, faults) ?? [])
@@ -178,7 +178,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       explained(fault, texts),
     ),
     manifests: brought,
-    // A member whose manifest is gone or faulty cannot tell whether its list differs from the cluster's.
+    // If a manifest is missing or invalid, the local manifest list cannot be compared with the cluster's list.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(foundingFaults.some(isOfManifest) ? ['k3s.manifests'] : []),
@@ -190,7 +190,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
 const isOfManifest = ({ key }: ConfigIssue): boolean =>
   key?.startsWith('muster.distribution.manifests') === true
 
-/** For a member: with the token that its cluster was founded with. */
+/** Switches to the token as an earlier release parsed it, if the cluster was formed with that token. */
 export function asBootstrapped(config: NodeConfig, networkId: string | null): NodeConfig {
   const token = config.formerTokens.find((each) => deriveKeys(each).networkId === networkId)
   if (token === undefined) return config
@@ -203,7 +203,7 @@ function inOrder(faults: readonly ConfigIssue[]): ConfigIssue[] {
   return faults.toSorted((a, b) => rank(a.file) - rank(b.file) || (a.line ?? 0) - (b.line ?? 0))
 }
 
-/** Adds a hint about characters that only look right. What breaks YAML may stand in the line beside. */
+/** Adds a hint about copy-and-paste mistakes. The cause of a YAML syntax error may be on an adjacent line. */
 function explained(fault: ConfigIssue, texts: ReadonlyMap<string, string>): ConfigIssue {
   const { file, line, key, hint } = fault
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')
@@ -216,7 +216,7 @@ function explained(fault: ConfigIssue, texts: ReadonlyMap<string, string>): Conf
   return why == null ? fault : { ...fault, hint: `${why}; if that does not help: ${hint}` }
 }
 
-/** The environment wins over files, and `muster:` over Kairos' blocks. */
+/** Finds the token's text. The environment overrides files, and `muster:` overrides the Kairos blocks. */
 function tokenText(
   variable: string | undefined,
   documents: readonly ConfigDocument[],
@@ -248,7 +248,7 @@ function tokenText(
   return null
 }
 
-/** At the place where a token was probably meant to be. */
+/** Builds the error for a missing token, pointing to where the user probably meant to set it. */
 function missingToken(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
   const mistyped = kairos.meant('p2p.network_token')
   if (mistyped !== null) {

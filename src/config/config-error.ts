@@ -1,12 +1,12 @@
-/** Faults in a configuration, with place and cure. Readers add theirs to a list, and return null. */
+/** Defines configuration errors, each with a location and a hint. Parsers append them to a list and return null. */
 import { mayBeSecret } from './reading/secrecy.ts'
 
 export interface ConfigLocation {
-  /** Null for flags, variables, and missing values. */
+  /** The file's path, or null for flags, environment variables and missing values. */
   readonly file: string | null
-  /** From 1. */
+  /** The line number, starting at 1. */
   readonly line: number | null
-  /** `muster.vpn.cidr`, a variable's name, or a flag. */
+  /** A configuration key such as `muster.vpn.cidr`, an environment variable, or a flag. */
   readonly key: string | null
 }
 
@@ -28,7 +28,7 @@ export class ConfigError extends Error {
   }
 }
 
-/** Another program's file may have thousands. */
+/** The maximum number of unknown keys to report. A file meant for another program may have thousands. */
 export const KEYS_TOLD = 20
 
 export const NOWHERE: ConfigLocation = { file: null, line: null, key: null }
@@ -46,7 +46,7 @@ function reasonText(fault: ConfigIssue): string {
   return `${place}${place === '' ? '' : ': '}${fault.message}\n  hint: ${fault.hint}`
 }
 
-/** Any key may hold a secret by mistake. */
+/** Formats a value for an error message. Possible secrets are hidden, because any key may hold one by mistake. */
 export function shown(value: unknown): string {
   if (value === undefined) return 'nothing'
   if (typeof value === 'string') {
@@ -56,7 +56,7 @@ export function shown(value: unknown): string {
   return typeof value === 'object' && value !== null ? 'a map' : String(value)
 }
 
-/** Without a key before the colon, a secret becomes the key. */
+/** Formats a key path and hides possible secrets, because a misplaced secret can be parsed as a key. */
 export function keyText(path: readonly PropertyKey[]): string {
   return path
     .map(String)

@@ -1,8 +1,8 @@
-/** Finds files of the manual, for hints. */
+/** Locates the installed documentation files, so that hints can refer to them. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** From the program: in a package's prefix, in npm's package, in a checkout. */
+/** The documentation directory relative to this code: in a system package, in the npm package, and in a checkout. */
 const PLACES = ['../../share/doc/muster', '..', '../..']
 
 export function inManual(name: string): string {

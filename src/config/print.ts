@@ -1,3 +1,4 @@
+/** Renders the effective configuration and the cluster's settings as YAML, with secrets redacted. */
 import { stringify } from 'yaml'
 import type { NodeConfig } from '../config.ts'
 import { durationText } from '../core/base/setting-keys.ts'
@@ -93,7 +94,7 @@ export function printableConfig(config: NodeConfig): string {
   return comments + withoutPasswords(stringify({ muster }, { lineWidth: 0 }))
 }
 
-/** Settings with secrets are left out: they would be written as `[secret]`. */
+/** Renders the cluster's settings as a reusable file. Settings with secrets are omitted instead of redacted. */
 export function printablePlan(cluster: ClusterSettings): string {
   const { k3s } = cluster
   const isOpen = k3s === null || [k3s.server, k3s.agent].every((role) => !holdsSecrets(role))
@@ -138,5 +139,5 @@ function localKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb 
   }
 }
 
-/** A month's seconds have too many digits for the configuration. */
+/** Formats a duration in minutes if possible, because a month in seconds has too many digits for the parser. */
 const minutesText = (ms: number): string => (ms % 60_000 === 0 ? `${ms / 60_000}m` : durationText(ms))

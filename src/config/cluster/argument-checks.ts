@@ -1,4 +1,4 @@
-/** Checks arguments and environment of k3s and k0s: the driver would refuse them only after the founding. */
+/** Validates k3s and k0s arguments and variables early. The driver would reject them only after bootstrap. */
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
@@ -19,7 +19,7 @@ const ARGUMENT_MAX = 512
 
 export function argumentError(argument: string): string | null {
   if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
-  // The rest would become a line of its own in the service file.
+  // Text after a line break would become a separate line in the service file.
   if (/\p{Cc}/u.test(argument))
     return 'contains a line break or another control character: write it on one line'
   const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
@@ -88,13 +88,13 @@ const LONE_FLAG = /^--?[A-Za-z][A-Za-z0-9-]*$/
 function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
   const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]
   const [flag] = parseFlags([argument], RESERVED[kind].letters)
-  // Running clusters may have these, so the driver accepts them.
+  // The driver accepts these flags because running clusters may already use them, so they are checked here.
   if (kind === 'k3s' && flag?.name === 'kubelet-arg') return reservedOfKubelet(flag.value ?? next ?? '')
   const why = flag === undefined ? null : reservedReason(kind, flag.name)
   return flag !== undefined && why !== null ? { name: flag.name, why } : reservedFlag(kind, words)
 }
 
-/** The last one counts. */
+/** Returns the value and index of the last occurrence of a flag, or null if the flag is absent. */
 export function flagValue(
   args: readonly string[],
   flag: string,

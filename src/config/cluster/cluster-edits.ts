@@ -1,4 +1,4 @@
-/** Changes single settings of a running cluster, with all checks of a configuration. */
+/** Edits individual settings of a running cluster, and validates the result like a configuration file. */
 import { resolve } from 'node:path'
 import { isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -17,21 +17,21 @@ import { listWith, nodeFor } from './edit-values.ts'
 import type { LocalManifest } from './manifests.ts'
 import { readCluster } from './settings.ts'
 
-/** `key` is a path below `muster`. */
+/** A change to one setting. `key` is a dotted path under `muster:`. */
 export type SettingEdit =
   | { readonly kind: 'set'; readonly key: string; readonly value: string }
   | { readonly kind: 'unset'; readonly key: string }
-  /** For lists. */
+  /** Adds items to a list, or removes items from it. */
   | { readonly kind: 'add' | 'remove'; readonly key: string; readonly value: string }
 
 export interface EditedSettings {
   readonly settings: ClusterSettings
   readonly manifests: readonly LocalManifest[]
-  /** Only what the change brings. */
+  /** The warnings that the edit introduces. Existing warnings are omitted. */
   readonly advice: readonly HostProblem[]
 }
 
-/** Includes secrets. */
+/** Renders the cluster's settings as YAML, including secrets. */
 export const clusterText = (cluster: ClusterSettings): string =>
   stringify({ muster: clusterKeys(cluster, (given) => given) }, { lineWidth: 0 })
 
@@ -51,16 +51,16 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
   return { ...edited, settings: withDefaults(edited.settings, named) }
 }
 
-/** Faults that existed before, by an earlier release's rules, do not prevent the change. */
+/** Parses edited settings. Existing errors, which an earlier release accepted, do not block the change. */
 export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
   const was = read(clusterText(before), before)
   const old = was.faults.map(({ key, message }) => `${key} ${message}`)
   const { cluster, manifests, faults, advice } = read(text, before)
   const fresh = faults.filter(({ key, message }) => !old.includes(`${key} ${message}`))
-  // If the k3s settings are unreadable, an existing fault says why.
+  // If the k3s settings could not be parsed, fall through and report the existing errors, which explain why.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
-      // A key that was taken out goes back to its default.
+      // A removed key is reset to its default.
       settings: withDefaults(
         cluster,
         PLAIN_SETTINGS.filter((name) => name in before),
@@ -120,7 +120,7 @@ const OF_CLUSTER = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
 
 const isOfCluster = (key: string): boolean => OF_CLUSTER.some((known) => `${key}.`.startsWith(`${known}.`))
 
-/** Fixed at the founding. */
+/** The keys that cannot change after the cluster has formed. */
 export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
 function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue | null {

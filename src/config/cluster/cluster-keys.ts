@@ -1,4 +1,4 @@
-/** The cluster's settings as keys below `muster:`. */
+/** Converts the cluster's settings back to configuration keys under `muster:`. */
 
 import { PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings, DistributionKind } from '../../core/base/settings.ts'
@@ -6,7 +6,7 @@ import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/set
 
 type Show = (given: K3sArguments) => K3sArguments
 
-/** @param show hides secrets, or does not */
+/** @param show transforms the Kubernetes arguments and environment, for example to redact secrets */
 export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Record<string, unknown>> => ({
   ...membershipKeys(cluster),
   vpn: vpnKeys(cluster),
@@ -16,7 +16,7 @@ export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Reco
   },
 })
 
-/** Those directly below `muster:`. */
+/** Returns the cluster-wide keys that are directly under `muster:`. */
 export const membershipKeys = (cluster: ClusterSettings): object => plainKeys(cluster, '')
 
 export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
@@ -50,7 +50,7 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     rules,
     ...others
   } = k3s
-  // The compiler asks here for a new setting. An external datastore is named in each server's own file.
+  // Compilation fails here if a new setting is not printed. An external datastore is configured on each server.
   const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {

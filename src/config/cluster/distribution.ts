@@ -1,3 +1,4 @@
+/** Defines the schema and defaults of the keys under `muster.distribution:`. */
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
@@ -20,11 +21,11 @@ import { argumentError, variableError } from './argument-checks.ts'
 
 export const DISTRIBUTION_DEFAULTS = {
   kind: 'k3s',
-  /** Works across any network. host-gw needs the mesh, or a common one. */
+  /** VXLAN works on any network, whereas host-gw needs the mesh or a shared layer 2 network. */
   flannel: 'vxlan',
   kubevip: {
     mode: 'manifest',
-    /** Kairos' default. */
+    /** The same kube-vip version that Kairos uses by default. */
     version: 'v1.2.3',
     image: 'ghcr.io/kube-vip/kube-vip',
   },
@@ -46,7 +47,7 @@ function taintError(value: string): string | null {
     : `must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not ${shown(value)}`
 }
 
-/** `- app.yaml` stands for `- file: app.yaml`, and an address for `url`. */
+/** Expands the short form of a manifest entry: a path becomes `{file: …}`, and a URL becomes `{url: …}`. */
 export const manifestEntry = (value: unknown): unknown =>
   typeof value !== 'string' || value.includes('\n')
     ? value
@@ -67,7 +68,7 @@ export function distributionKeys() {
     replace_env: trueOrFalse,
   }
 
-  /** URLs go into the plan, which every member can read. */
+  /** A URL must not contain credentials, because it is stored in the plan, which every member can read. */
   const url = checked('a URL', (value) => {
     if (!/^https?:\/\//.test(value) || !URL.canParse(value)) return 'must begin with https:// or http://'
     if (value.length > 1_024) return 'has more than 1024 characters'

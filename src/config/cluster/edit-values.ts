@@ -1,4 +1,4 @@
-/** Reads the words of `muster config set`, `add` and `remove` as values. */
+/** Parses the value arguments of `muster config set`, `add` and `remove`. */
 import { basename } from 'node:path'
 import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, YAMLSeq } from 'yaml'
 import { ConfigError, NOWHERE, shown } from '../config-error.ts'
@@ -10,7 +10,7 @@ function refuse(key: string, message: string, hint: string): never {
   throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
 }
 
-/** Whether the key has values of this type, whatever else is wrong with this one. */
+/** Whether the key accepts this type of value. Other validation errors are ignored. */
 function takes(key: string, value: unknown): boolean {
   const nested = key.split('.').reduceRight<unknown>((inside, name) => ({ [name]: inside }), value)
   const issues = musterSchema().safeParse(nested).error?.issues ?? []
@@ -18,8 +18,8 @@ function takes(key: string, value: unknown): boolean {
 }
 
 /**
- * Only lists and maps are written as YAML. Any other word is the value itself, so that a password such as
- * `!s3cret` stays what it is; the schema reads numbers and booleans from texts.
+ * Converts an argument to a YAML node. Only lists and maps are parsed as YAML. Other values stay literal strings, so
+ * that a password such as `!s3cret` is preserved. The schema converts strings to numbers and booleans.
  */
 export function nodeFor(key: string, word: string): Node {
   const isList = takes(key, [])
@@ -69,7 +69,7 @@ export function listWith(kind: 'add' | 'remove', key: string, word: string, befo
 
 const textOf = (item: Node): string => (isScalar(item) ? String(item.value) : String(item))
 
-/** Manifests and images are known by their names, which may follow from a file or an address. */
+/** Identifies a list item. Manifests and images use their name, which may be derived from a path or URL. */
 function nameOf(key: string, item: Node): string {
   const isManifest = key === 'distribution.manifests'
   if (!isManifest && key !== 'distribution.images') return textOf(item)

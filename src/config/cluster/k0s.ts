@@ -1,3 +1,4 @@
+/** Reads the cluster-wide k0s settings from `muster.distribution:`. */
 import type { VpnMode } from '../../core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../core/kubernetes/settings.ts'
 import { NOWHERE } from '../config-error.ts'
@@ -13,7 +14,7 @@ import {
 import { readManifests } from './manifests.ts'
 import { K0S_RANGES, overlaps } from './mesh-range.ts'
 
-/** For k3s alone, with the reason. */
+/** The keys that only k3s supports, each with the reason why k0s does not. */
 const NOT_OF_K0S: Readonly<Record<string, string>> = {
   replace_args: 'k0s needs muster’s own arguments to form one cluster',
   replace_env: 'set PATH in env instead',

@@ -1,4 +1,4 @@
-/** Reads k3s' settings for the plan from `muster.distribution:`, or else from Kairos' blocks. */
+/** Reads the cluster-wide k3s settings from `muster.distribution:`, falling back to the Kairos blocks. */
 import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
@@ -27,14 +27,14 @@ export interface KubernetesInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
   readonly faults: ConfigIssue[]
-  /** A member follows the plan, whatever its file says. */
+  /** Errors that only block forming a new cluster. An existing member uses the cluster's stored settings. */
   readonly foundingFaults: ConfigIssue[]
   readonly warnings: HostProblem[]
-  /** Warnings for whoever checks or applies the file. A daemon would show them for good, so it leaves them out. */
+  /** Warnings shown when the file is checked or applied. The daemon omits them, because they would never clear. */
   readonly advice: HostProblem[]
-  /** Their texts are in the configuration, or in files that it names. */
+  /** Collects the manifests that are inline in the configuration or in local files. */
   readonly brought: LocalManifest[]
-  /** If set, a manifest with an absolute path is not looked for on this computer. */
+  /** If set, manifests with absolute paths are read from this map instead of the local file system. */
   readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }
 
@@ -73,9 +73,9 @@ export function readK3s(
   return checkedKubernetes(inputs, 'k3s', settings, before)
 }
 
-/** Of k3s' ingress on every node, even if another program listens there. */
+/** The ports that the k3s ingress captures on every node, even if another program listens on them. */
 const OF_INGRESS: ReadonlySet<number | null> = new Set([80, 443])
-/** Without one of these the ports are free. */
+/** Disabling either of these k3s components frees the ingress ports. */
 const LEFT_OUT = /traefik|servicelb/
 
 function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
@@ -118,14 +118,14 @@ export function checkArguments(
   }
 }
 
-/** @param before the number of faults so far */
-/** `server.env.X` is `distribution.env.X` to people. */
+/** Converts a path in the stored settings to its configuration key: `server.env.X` to `distribution.env.X`. */
 function keyInPlan(path: readonly PropertyKey[]): string {
   const [first, ...rest] = path.map(String)
   const own = first === 'server' ? rest : path.map(String)
   return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
 }
 
+/** Validates the assembled settings. @param before the number of errors before the settings were read */
 export function checkedKubernetes(
   { muster, faults, foundingFaults }: KubernetesInputs,
   kind: KubernetesKind,
@@ -176,7 +176,7 @@ const releaseError = (version: string, kind: KubernetesKind): Said | null =>
         hint: 'the names of k3s releases contain +k3s, those of k0s +k0s',
       }
 
-/** Prevents only a founding: a member's file may still name an old release. */
+/** Reports a release that is too old. This blocks only bootstrap, because a member's file may be outdated. */
 function ageError(version: string): Said | null {
   const releases = releasesWith('settings', version)
   const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
@@ -230,7 +230,7 @@ export function readImages({ muster, faults }: KubernetesInputs): KubernetesSett
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), faults)
     const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), faults)
-    // Members accept no other characters in file names; k0s' archives contain a +.
+    // Members reject other characters in file names, but the names of k0s archives contain a +.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
     return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
   })
@@ -258,7 +258,7 @@ function readKubevip(
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
-  // Kairos' own block works without kube-vip (settings.ts).
+  // muster implements the Kairos `kubevip:` block without kube-vip (see shared-address.ts).
   if (given === undefined) return null
   const fromKairos = kairos.draft.k3s.kubevip
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)

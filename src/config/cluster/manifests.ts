@@ -1,4 +1,4 @@
-/** The manifests under `muster.distribution:`. Other machines get the texts of local files from this one. */
+/** Reads `muster.distribution.manifests`. Other machines fetch local manifests from this machine. */
 import { createHash } from 'node:crypto'
 import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
@@ -18,7 +18,7 @@ export interface LocalManifest {
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
 
-/** No key if there are none: older releases cannot read a plan that has it. */
+/** Reads the manifest list. The key is omitted if the list is empty, because older releases cannot parse it. */
 export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests } {
   const { muster, faults, foundingFaults } = inputs
   const given = muster.values.distribution?.manifests ?? []
@@ -43,7 +43,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       const sha256 = readChecksum(checksum, called, at, faults)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
-    // Only prevents a founding: a member follows the plan, even if the file is gone.
+    // A missing file blocks only bootstrap. An existing member uses the manifests that the cluster has stored.
     const own =
       content === undefined
         ? fromFile(file ?? '', place, inputs)
@@ -65,7 +65,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     const sha256 = sumOf(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, foundingFaults)
-    // `sha256sum` gives that of the file, and `muster config print --plan` that of its decoded text.
+    // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
     if (wanted !== null && wanted !== sha256 && wanted !== sumOf(own.bytes)) {
       const message = `does not match: ${own.source} has the checksum ${sumOf(own.bytes)}`
       const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
@@ -85,7 +85,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
   return all.length === 0 ? {} : { manifests: all }
 }
 
-/** k3s names a Kubernetes object after the file, up to its first dot. */
+/** Sanitises a manifest's name, because k3s names a Kubernetes object after the file name up to its first dot. */
 export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')

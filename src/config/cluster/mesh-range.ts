@@ -1,3 +1,4 @@
+/** Validates the IPv4 range of the mesh, and detects overlaps with other ranges. */
 import ipaddr from 'ipaddr.js'
 import { shown } from '../config-error.ts'
 
@@ -5,13 +6,13 @@ type Prefix = readonly [address: ipaddr.IPv4, bits: number]
 
 const FREE = '10.86.0.0/16'
 
-/** Below /24 are too few addresses; no private range is larger than /8. */
+/** The allowed prefix lengths. No private range is larger than a /8, and less than a /24 is too small. */
 const BITS_MIN = 8
 const BITS_MAX = 24
 
-/** Without host addresses. */
+/** Reserved ranges that cannot be used for host addresses. */
 const SPECIAL = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '240.0.0.0/4']
-/** Defaults of k3s. */
+/** The default pod and service ranges of k3s. */
 export const KUBERNETES_RANGES = [
   { flag: 'cluster-cidr', what: 'pods', range: '10.42.0.0/16' },
   { flag: 'service-cidr', what: 'services', range: '10.43.0.0/16' },
@@ -20,7 +21,7 @@ export const K0S_RANGES = [
   { what: 'pods', range: '10.244.0.0/16' },
   { what: 'services', range: '10.96.0.0/12' },
 ] as const
-/** RFC 1918, and carrier-grade NAT (RFC 6598). */
+/** The private ranges of RFC 1918, and the carrier-grade NAT range of RFC 6598. */
 const PRIVATE = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10']
 
 export function cidrError(text: string): string | null {
@@ -63,7 +64,7 @@ function overlapping(prefix: Prefix, ranges: readonly string[]): string | null {
 
 const meet = (one: Prefix, other: Prefix): boolean => contains(one, other) || contains(other, one)
 
-/** False for IPv6. */
+/** Whether two IPv4 ranges overlap. Returns false if either range is IPv6. */
 export function overlaps(one: string, other: string): boolean {
   const [a, b] = [read(one), read(other)]
   return a !== null && b !== null && meet(a, b)

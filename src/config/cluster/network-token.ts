@@ -1,3 +1,4 @@
+/** Reads the network token in muster's or EdgeVPN's format, and warns about weak or exposed tokens. */
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
@@ -12,14 +13,14 @@ import { withoutComments } from '../reading/pasted-text.ts'
 import { bareToken, tokenAsWritten } from '../reading/pasted-token.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 
-/** Kairos' networks may have no name. */
+/** The network name to use when a Kairos configuration sets none. */
 const NETWORK_DEFAULT = 'kairos'
 
-/** As written. Secret. */
+/** The unparsed token and its location in the configuration. The text is secret. */
 export interface TokenText {
   readonly text: string
   readonly place: ConfigLocation
-  /** So that `p2p.network_id` is about the same network. */
+  /** Whether the token comes from the Kairos `p2p:` block, in which case `p2p.network_id` must match it. */
   readonly isKairos: boolean
 }
 
@@ -27,18 +28,18 @@ export interface ConfiguredToken {
   readonly token: Token
   readonly isForeign: boolean
   /**
-   * Earlier releases founded clusters with a part of a wrapped EdgeVPN token: 0536c11 with its first line,
-   * 3613af61 without the end of one that a mail program had encoded.
+   * The truncated tokens that earlier releases parsed from a line-wrapped EdgeVPN token and formed clusters with.
+   * Release 0536c11 read only the first line, and 3613af61 dropped the end of a quoted-printable token.
    */
   readonly former: readonly Token[]
 }
 
-/** Their secret is the hash of this. */
+/** The secret of the example tokens is the SHA-256 hash of this text. */
 const EXAMPLE_WORDS = 'muster: an example, not a secret'
 const isExample = (token: Token): boolean =>
   Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_WORDS).digest())
 
-/** An EdgeVPN token without its start. */
+/** Matches text that is probably an EdgeVPN token whose beginning was cut off. */
 const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
 
 const HOW = 'make one with `muster token new --expect N --network NAME`'
@@ -92,7 +93,7 @@ const readableByAll = (file: string): HostProblem => ({
   hint: `chmod 600 ${file}`,
 })
 
-/** @param kairos names the network if the token does not */
+/** Parses a muster or EdgeVPN token. @param kairos supplies the network name if the token has none */
 export function readToken(
   { text: written, place }: TokenText,
   kairos: KairosReading | null,
@@ -147,7 +148,7 @@ export function readToken(
       kairos?.place('p2p.network_id'),
     )
   }
-  // Two networks' names may become the same label.
+  // Two network names may map to the same DNS label, so the original name is mixed into the secret.
   const more = networkId === null || network === networkId ? [] : [networkId]
   const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
   const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]

@@ -1,3 +1,4 @@
+/** Builds the bootstrap and cluster-wide settings from the merged configuration. */
 import { SETTINGS, settingsWhere } from '../../core/base/setting-keys.ts'
 import {
   type ClusterSettings,
@@ -141,7 +142,7 @@ function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
   return hasRendezvous ? DEFAULTS.settleAfarMs : DEFAULTS.settleAloneMs
 }
 
-/** `role: agent` is binding; otherwise a machine only has a preference. */
+/** Returns how willing this machine is to become a server. Only `role: agent` is a hard constraint. */
 function serverPreference({ muster, kairos, faults }: SettingsInputs): Settings['serverPreference'] {
   const { role, server_preference: wish } = muster.values
   const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
@@ -172,7 +173,7 @@ function readKubernetes(
   return kind === 'k0s' ? readK0s(inputs, vpn) : null
 }
 
-/** Our own block has a fault then, Kairos' a warning. */
+/** Reports Kubernetes keys in a cluster without Kubernetes: as errors in `muster:`, as warnings in Kairos blocks. */
 function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
   const { muster, faults } = inputs
   const { distribution = {}, failover_after: failover } = muster.values
@@ -249,7 +250,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
   return theirs.count
 }
 
-/** muster's tokens name their network: another name was meant to keep two clusters apart. */
+/** Rejects a `p2p.network_id` that differs from the token's network name: the user intended a separate cluster. */
 function checkNetworkId({ kairos, text, token, faults }: SettingsInputs): void {
   const id = kairos.draft.networkId
   if (text?.isKairos !== true || token === null || token.isForeign || id === null) return

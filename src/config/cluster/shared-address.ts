@@ -1,4 +1,4 @@
-/** `address`: the one that a healthy server has. */
+/** Reads the key `address`: the cluster's virtual IP address, which one healthy server holds at a time. */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
@@ -9,7 +9,7 @@ import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './k3s.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
-/** People copy it as `ip address` shows it. The prefix is dropped: a server uses that of its card. */
+/** Accepts CIDR notation as `ip address` prints it, but drops the prefix length: servers use their interface's. */
 export const addressKey = () =>
   checked('an IP address', addressError).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
 
@@ -28,7 +28,7 @@ function addressError(value: string): string | null {
     : null
 }
 
-/** For a machine, and reachable by others. */
+/** Whether the value is a unicast IP address that other machines can reach. */
 const isShareable = (value: string): boolean =>
   isIP(value) !== 0 &&
   ['private', 'unicast', 'uniqueLocal', 'carrierGradeNat', 'reserved'].includes(ipaddr.parse(value).range())
@@ -39,7 +39,7 @@ interface Cluster {
   readonly k3s: KubernetesSettings | null
 }
 
-/** Kairos' files ask kube-vip for such an address; muster moves it without kube-vip. */
+/** Reads the virtual IP from `address` or the Kairos key `kubevip.eip`. muster manages it without kube-vip. */
 export function readSharedAddress(
   { muster, kairos, faults, foundingFaults, advice }: KubernetesInputs,
   cluster: Cluster,

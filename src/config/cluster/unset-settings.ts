@@ -1,4 +1,4 @@
-/** Settings that no file sets: `muster config apply` resets them. */
+/** Lists the settings that no file sets. `muster config apply` resets these settings. */
 import { type SettingName, settingsWhere } from '../../core/base/setting-keys.ts'
 import { KAIROS_TABLE } from '../kairos/kairos.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'

@@ -18,24 +18,24 @@ interface ForDisk {
   readonly text: string
   readonly blocks: CloudConfig
   readonly others: readonly string[]
-  /** For muster's own Debian: keys that nothing reads there, and faults in those about the machine. */
+  /** Unknown keys and invalid machine settings. These errors apply only to muster's own Debian image. */
   readonly machineErrors: readonly ConfigIssue[]
-  /** For netplan and cloud-init to judge. */
+  /** The parsed machine settings, which netplan and cloud-init validate later. */
   readonly review: MachineReview
   readonly isEncrypted: boolean
-  /** There somebody can log in, with a key or a password. */
+  /** Whether the cloud-config lets anyone log in, with an SSH key or a password. */
   readonly hasLogin: boolean
-  /** To be read on each machine. */
+  /** The files that the configuration refers to and that must exist on each machine. */
   readonly files: readonly string[]
-  /** Those of `files` that are manifests. */
+  /** The entries of `files` that are manifests. */
   readonly manifests: readonly string[]
-  /** Throws their faults, once they were read from the system. */
+  /** Validates the manifests read from the OS image. Throws on errors, and returns new warnings. */
   checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
-  /** Manifests, and with encryption other files, that lay beside the cloud-config, by their paths below /oem. */
+  /** Local manifests (and, with disk encryption, other local files) to copy into /oem, by relative path. */
   readonly oemFiles: ReadonlyMap<string, string>
 }
 
-/** Also refuses what several machines cannot share. */
+/** Reads the cloud-config for a disk image, and rejects settings that several machines cannot share. */
 export function readDiskConfig(
   path: string,
   isAlone: boolean,
@@ -45,7 +45,7 @@ export function readDiskConfig(
   const source = readConfigFile(path, false, faults)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   const named = filesIn(document?.block('muster', faults), ['muster'])
-  // The files are looked for once the operating system is unpacked.
+  // Referenced files are checked later, after the operating system has been unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())
@@ -112,13 +112,13 @@ const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'toke
 
 const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
 
-/** Such as `password_file`; a manifest's is `file`. */
+/** Finds all file references in a block: keys such as `password_file`, and the `file` of a manifest. */
 export function filesIn(
   value: unknown,
   at: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
 ): readonly NamedFile[] {
-  // The names of variables and labels are people's own.
+  // Users choose the names of variables and labels, so those names are never file references.
   if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {

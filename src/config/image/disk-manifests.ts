@@ -1,26 +1,23 @@
-/**
- * Takes the manifests that lie beside a cloud-config into a disk image, and makes the cloud-config name them
- * there.
- */
+/** Collects a cloud-config's local manifests for a disk image, and rewrites their paths to point into /oem. */
 import { basename, isAbsolute } from 'node:path'
 import { isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
 
 /**
- * The path is absolute, because Kairos hands the cloud-config over in another directory. The name does not end
- * in .yaml, because Kairos and muster would read such a file in /oem as a configuration.
+ * Returns a manifest's path under /oem. The name avoids .yaml, because Kairos and muster read such files as
+ * configuration. The cloud-config needs the absolute path, because Kairos passes it on from another directory.
  */
 const inOem = (name: string): string => `manifests/${name}.manifest`
 
 interface WithManifests {
   readonly text: string
-  /** By their paths below /oem. */
+  /** The contents of the manifests, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
-  /** The indexes of these entries in the list. */
+  /** The indexes of the rewritten entries in `distribution.manifests`. */
   readonly taken: readonly number[]
 }
 
-/** All else in the text stays as it was written. */
+/** Rewrites manifest entries with relative paths, and leaves the rest of the YAML text unchanged. */
 export function takeManifests(written: string, manifests: readonly LocalManifest[]): WithManifests {
   const list = parseDocument(written, { uniqueKeys: false }).getIn(['muster', 'distribution', 'manifests'])
   const files = new Map<string, string>()

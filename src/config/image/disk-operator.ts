@@ -1,10 +1,10 @@
-/** Lets one more key command the cluster, in the copy of a cloud-config that goes into a disk image. */
+/** Adds an operator's public key to the copy of a cloud-config that goes into a disk image. */
 import { isMap, isNode, isScalar, type Pair, parseDocument, type YAMLMap } from 'yaml'
 
 /**
- * All else in the text stays as it was written, because cloud-init reads an older YAML than we would write.
- * @param operators the whole new list
- * @returns null if `muster:` is written in a way that cannot be added to, such as by an alias
+ * Sets `muster.operators` by editing the text in place, because cloud-init reads an older YAML than muster writes.
+ * @param operators the complete new list
+ * @returns null if the `muster:` block cannot be edited, for example because it is an alias
  */
 export function withOperators(text: string, operators: readonly string[]): string | null {
   const root = parseDocument(text, { uniqueKeys: false }).contents
@@ -27,7 +27,7 @@ export function withOperators(text: string, operators: readonly string[]): strin
 const pairOf = (map: YAMLMap, name: string): Pair | undefined =>
   map.items.find(({ key }) => isScalar(key) && key.value === name)
 
-/** Before the map's first key. */
+/** Inserts key-value pairs into the YAML text, before the map's first key. */
 function inserted(text: string, map: YAMLMap, pairs: readonly string[]): string | null {
   const first = map.items[0]?.key
   const at = isNode(first) ? first.range?.[0] : undefined

@@ -1,4 +1,4 @@
-/** With `disk_encryption`, secrets belong into /oem, which is encrypted. The system is not. */
+/** Keeps secrets in /oem when `disk_encryption` is set, because /oem is encrypted and the OS image is not. */
 import { isAbsolute, normalize } from 'node:path'
 import type { ConfigIssue } from '../config-error.ts'
 import type { MachineReview } from '../machine/machine-config.ts'
@@ -10,11 +10,11 @@ export interface NamedFile {
   readonly file: string
 }
 
-/** Outside of /oem, read there as a configuration, or one of the machine's own files. */
+/** Matches paths that would escape /oem, be read as configuration, or collide with the machine's own files. */
 const UNFIT =
   /^\.|\.ya?ml$|^(encrypted|grubenv|factory-reset|boot-deadline|carried\.json|muster-(cluster|rejoin))(\/|$)/
 
-/** @returns the files that lie beside the cloud-config, by their paths from there */
+/** Reads the secret files next to the cloud-config, and returns their contents by relative path. */
 export function takeSecretFiles(
   named: readonly NamedFile[],
   { document }: MachineReview,
@@ -41,7 +41,7 @@ export function takeSecretFiles(
   return files
 }
 
-/** Recovery lets people in while the disk is shut, so their passwords lie outside of it. */
+/** Rejects clear-text passwords. Logins are stored unencrypted, so that recovery works while the disk is locked. */
 export const plainPasswordErrors = ({
   config: { users = [], chpasswd },
   document,

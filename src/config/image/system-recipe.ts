@@ -1,6 +1,6 @@
 /**
- * What a cloud-config says about the system that `muster image build` makes. It is in that file and not in flags, so
- * that next month's build leaves nothing out.
+ * Reads the build options of `muster image build` from a cloud-config. The options are in the file instead of in flags,
+ * so that a later build cannot forget any of them.
  */
 import { statSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
@@ -9,27 +9,27 @@ import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 
-/** The top-level keys. */
+/** The top-level cloud-config keys that hold build options. */
 export const RECIPE_KEYS: readonly string[] = ['packages', 'image']
 
-/** In Debian's words. */
+/** The supported CPU architectures, by their Debian names. */
 export const SYSTEM_ARCHITECTURES = ['amd64', 'arm64'] as const
 export type SystemArchitecture = (typeof SYSTEM_ARCHITECTURES)[number]
 
 export interface SystemRecipe {
   readonly packages: readonly string[]
-  /** An absolute path: the folder that is copied over the root. */
+  /** The absolute path of a directory that is copied over the image's root file system. */
   readonly files: string | null
-  /** Null: that of the computer that builds. */
+  /** The target architecture, or null to use the architecture of the build host. */
   readonly arch: SystemArchitecture | null
-  /** A smaller kernel, and no firmware. */
+  /** Build for virtual machines, with a smaller kernel and no firmware. */
   readonly isVirtual: boolean
   readonly mirror: string
 }
 
 const DEBIAN = 'http://deb.debian.org/debian'
 
-/** Debian Policy 5.6.1. */
+/** A valid package name, as defined in Debian Policy 5.6.1. */
 const packageName = z.string().regex(/^[a-z0-9][a-z0-9+.-]{1,99}$/)
 
 const image = z.strictObject({
@@ -44,7 +44,7 @@ const image = z.strictObject({
 
 const schema = z.object({ packages: z.array(packageName).nullish(), image: image.nullish() })
 
-/** What each key must be, and an example. */
+/** The expected type and an example of each key, for error messages. */
 const FORMS: Readonly<Record<string, readonly [string, string]>> = {
   packages: ['a list of the names of Debian packages, without versions', 'packages: [htop, restic]'],
   image: ['a map', 'image: {files: files}'],
@@ -88,7 +88,7 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
   ]
 }
 
-/** The machine's own partitions are mounted there. */
+/** Directories of the image that are hidden by mounts on a running machine. */
 const COVERED = ['usr/local', 'oem', 'tmp', 'run']
 
 function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {

@@ -1,6 +1,6 @@
 /**
- * Reads k3s' arguments and environment from Kairos' blocks. Flags that muster sets itself become its
- * settings, or are dropped with a warning.
+ * Reads the k3s arguments and environment from the Kairos blocks. Flags that muster manages are converted to muster
+ * settings, or dropped with a warning.
  */
 import {
   parseFlags,
@@ -19,13 +19,13 @@ import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './kairos.ts'
 const isScalar = (value: unknown): value is string | number | boolean =>
   typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'
 
-/** Kairos joins the items with spaces. */
+/** Splits each item into shell words, because Kairos joins the items into one command line. */
 const allWords = (value: readonly unknown[]): string[] | null => {
   const words = value.map((item) => splitShellWords(String(item)))
   return words.every((each) => each !== null) ? words.flat() : null
 }
 
-/** Null if Kairos ignores them. */
+/** Selects the server or agent arguments. Returns null if Kairos would ignore them. */
 type Role = (k3s: KairosK3s) => KairosArguments | null
 
 export const argumentsEntry = (key: string, becomes: string, role: Role): KairosEntry => ({
@@ -60,7 +60,7 @@ interface MusterFlag {
   readonly why: string
 }
 
-/** Flags with an empty value, as in Kairos' reference, are ignored. */
+/** Separates the flags that muster manages from the rest. Drops empty flags, which the Kairos reference contains. */
 function separated(words: readonly string[]): { readonly kept: string[]; readonly mine: MusterFlag[] } {
   const kept: string[] = []
   const mine: MusterFlag[] = []
@@ -80,7 +80,7 @@ function separated(words: readonly string[]): { readonly kept: string[]; readonl
   return { kept, mine }
 }
 
-/** WireGuard in flannel becomes vxlan, because the mesh encrypts already. */
+/** Maps flannel backends to muster's setting. WireGuard becomes vxlan, because the mesh is already encrypted. */
 const FLANNEL: Readonly<Record<string, KubernetesSettings['flannel']>> = {
   vxlan: 'vxlan',
   'host-gw': 'host-gw',

@@ -1,4 +1,4 @@
-/** Merges Kairos' blocks of all files as it does: maps by key, lists joined, else the later file wins. */
+/** Merges the Kairos blocks of all files as Kairos does: maps by key, lists concatenated, later scalars winning. */
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import {
   type ConfigIssue,
@@ -28,15 +28,15 @@ interface Given {
 export interface KairosReading {
   readonly draft: KairosDraft
   readonly warnings: readonly HostProblem[]
-  /** Only keys with an effect. */
+  /** The Kairos keys that are set to a value other than false or empty. */
   readonly given: readonly string[]
   place(key: string): ConfigLocation
   isFaulty(key: string): boolean
-  /** Where an unknown key probably meant this one. */
+  /** Returns the location of an unknown key that is probably a misspelling of `key`. */
   meant(key: string): ConfigLocation | null
 }
 
-/** @param named `muster:` sets the same thing, and wins */
+/** @param named whether `muster:` sets the given key, which then overrides the Kairos equivalent */
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   named: (musterKey: string) => boolean,
@@ -50,7 +50,7 @@ export function readKairosBlocks(
   const given = new Map<string, Given>()
   const unknown: { readonly place: ConfigLocation; readonly hint: string }[] = []
   let hasP2p = false
-  // In muster's own files these blocks already are a fault.
+  // Kairos blocks outside a cloud-config have already been reported as errors.
   for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
     const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
     for (const block of new Set(blocks)) {
@@ -78,7 +78,7 @@ export function readKairosBlocks(
         warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       continue
     }
-    // In Go, an empty string is no value.
+    // Kairos is written in Go, and treats an empty string as unset.
     const isSaid = found !== undefined && found.value !== ''
     const message = isSaid ? entry.fault(found.value) : null
     if (message !== null)
@@ -98,7 +98,7 @@ export function readKairosBlocks(
   }
 }
 
-/** Kairos assigns roles only when the first server and all of master_nodes exist. */
+/** Raises the expected machine count to `master_nodes` + 1, because Kairos waits for that many machines. */
 function countMasters(draft: KairosDraft, given: ReadonlyMap<string, Given>): void {
   const masters = numberOf(given.get('p2p.auto.ha.master_nodes')?.value)
   if (draft.expect === null || typeof masters !== 'number') return

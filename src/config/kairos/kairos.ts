@@ -1,4 +1,4 @@
-/** Translates Kairos' blocks of a cloud-config. `muster:` wins over them. */
+/** Translates the Kairos blocks of a cloud-config to muster settings. Keys under `muster:` take precedence. */
 
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
@@ -11,7 +11,7 @@ import { holdsToken } from '../reading/secrecy.ts'
 import { numberOf, truthOf } from '../reading/values.ts'
 import { argumentsEntry, environmentEntry } from './kairos-arguments.ts'
 
-/** Null: not set. */
+/** The k3s arguments and environment from a Kairos block. A null field is not set. */
 export interface KairosArguments {
   args: readonly string[] | null
   env: Readonly<Record<string, string>> | null
@@ -21,7 +21,7 @@ export interface KairosArguments {
 
 export interface KairosK3s {
   readonly server: KairosArguments
-  /** Kairos ignores these unless `enabled` is true. */
+  /** The agent arguments, which Kairos ignores unless `enabled` is true. */
   readonly agent: KairosArguments & { enabled: boolean }
   registry: boolean | null
   externalDb: string | null
@@ -38,12 +38,12 @@ export interface KairosK3s {
   }
 }
 
-/** In muster's terms; null: not set. */
+/** The Kairos configuration, translated to muster settings. A null field is not set. */
 export interface KairosDraft {
   token: string | null
-  /** As written; becomes a DNS label as a network's name. */
+  /** The raw `p2p.network_id`. It is converted to a DNS label to form the network name. */
   networkId: string | null
-  /** On the first day. */
+  /** The number of machines expected at bootstrap, and the Kairos key from which it was derived. */
   expect: { readonly count: number; readonly isFrom: 'minimum_nodes' | 'master_nodes' | 'default' } | null
   servers: ServerTarget | null
   vpnMode: VpnMode | null
@@ -54,7 +54,7 @@ export interface KairosDraft {
   serverPreference: 'prefer' | null
   isAgent: boolean
   readonly k3s: KairosK3s
-  /** What Kairos would start. */
+  /** The Kubernetes distribution that Kairos would start. */
   kind: 'k3s' | 'k0s' | null
 }
 
@@ -88,12 +88,12 @@ export type Warn = (code: ProblemCode, message: string, hint: string) => void
 
 export interface KairosEntry {
   readonly key: string
-  /** The key under `muster:`, which wins. */
+  /** The equivalent key under `muster:`, which takes precedence. */
   readonly becomes: string | null
-  /** Kairos ignores the key. */
+  /** Whether Kairos would ignore this key, given the settings read so far. */
   isIdle?(draft: KairosDraft): boolean
   fault(value: unknown): string | null
-  /** @param value undefined: no such key */
+  /** Stores the key's value in the draft. @param value undefined if the key is not set */
   take(value: unknown, draft: KairosDraft, warn: Warn): void
 }
 
@@ -127,7 +127,7 @@ const flag = (
   take: (value: boolean | undefined, draft: KairosDraft, warn: Warn) => void,
 ) => entry(key, becomes, 'true or false', bool, take)
 
-/** Values without an effect, such as false or an empty list, need no warning. */
+/** Defines a key that muster ignores with a warning. False and empty values cause no warning. */
 const ignored = (key: string, hint: string): KairosEntry =>
   entry(key, null, 'any value', z.unknown(), (value, _draft, warn) => {
     if (asksForNothing(value)) return
@@ -152,7 +152,7 @@ const ENABLED = [
   ['k0s-worker', 'k0s'],
 ] as const
 
-/** Renamed keys; files may have either. */
+/** Maps alternative spellings of renamed Kairos keys to the spelling in KAIROS_TABLE. */
 export const KAIROS_SYNONYMS: ReadonlyMap<string, string> = new Map([
   ['p2p.auto.enabled', 'p2p.auto.enable'],
   ['p2p.auto.ha.enabled', 'p2p.auto.ha.enable'],
@@ -172,7 +172,7 @@ const kubevipText = (key: 'interface' | 'version' | 'image', longest: number): K
     },
   )
 
-/** The order matters: entries see what earlier ones left in the draft. */
+/** The translation of each Kairos key. Order matters, because entries read what earlier entries have stored. */
 export const KAIROS_TABLE: readonly KairosEntry[] = [
   entry('p2p.network_token', 'token', 'a token', words, (value, draft) => {
     draft.token = value ?? null
@@ -192,7 +192,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'a whole number from 1 to 512',
     z.preprocess(numberOf, z.int().min(0).max(512)),
     (value, draft) => {
-      // To Kairos, 0 means not set.
+      // Kairos treats 0 as unset.
       draft.expect = { count: value || 2, isFrom: value ? 'minimum_nodes' : 'default' }
     },
   ),
@@ -301,7 +301,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // It also enables the agents' arguments, which muster.distribution.kind does not overrule.
+    // `k3s-agent.enabled` also activates the agent arguments, so muster.distribution.kind must not override it.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

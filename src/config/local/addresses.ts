@@ -1,3 +1,4 @@
+/** Validates peer, rendezvous and listen addresses. */
 import { peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addresses.ts'
@@ -23,7 +24,7 @@ export function rendezvousError(text: string): string | null {
   } catch {
     return `is not a multiaddr with a peer ID: ${shown(text)}`
   }
-  // TCP only: hourly meetings do not justify a second transport.
+  // Only TCP is supported: an hourly rendezvous connection does not justify a second transport.
   return /^(dnsaddr|(ip4|ip6|dns|dns4|dns6),tcp),p2p$/.test(names.join())
     ? null
     : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`

@@ -1,5 +1,4 @@
-/** The keys under `muster.backups:`. The plan knows no schedule, so that releases can be mixed. */
-
+/** Reads `muster.backups:`. The schedule is set on each machine, so that clusters can run mixed releases. */
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
@@ -13,9 +12,9 @@ import { besideFile } from '../reading/config-files.ts'
 import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
 
 export interface BackupConfig {
-  /** Null: only people make backups. */
+  /** The backup schedule, or null if none is configured. */
   readonly schedule: BackupSchedule | null
-  /** No `every`: the cluster's habit counts (features/backups/default-schedule.ts). */
+  /** True if `every` is unset, so the cluster's default schedule applies (features/backups/default-schedule.ts). */
   readonly usesDefault: boolean
   readonly keep: number
   readonly folder: string | null
@@ -23,9 +22,9 @@ export interface BackupConfig {
 }
 
 const BACKUP_DEFAULTS = {
-  /** A week of daily ones, and one more while the newest is being made. */
+  /** Keeps a week of daily backups, plus one while the newest backup is being written. */
   keep: 8,
-  /** Most providers other than AWS accept it. */
+  /** Most S3 providers other than AWS accept this region. */
   region: 'us-east-1',
 } as const
 
@@ -117,7 +116,7 @@ export function readBackups({ muster, faults, warnings }: Inputs): BackupConfig 
   }
 }
 
-/** May be missing: only servers need the file. */
+/** Checks the S3 credentials file. A missing file is allowed, because only servers need it. */
 function keysWarnings(file: string): HostProblem[] {
   const found = statSync(file, { throwIfNoEntry: false })
   if (found === undefined) return []
@@ -144,7 +143,7 @@ function warningOn(file: string): string | null {
   try {
     return keysWarning(file)
   } catch (error) {
-    // The daemon may read what this person may not.
+    // Ignore permission errors: the daemon may be able to read a file that the current user cannot.
     const isForbidden = error instanceof Error && errorCode(error.cause) === 'EACCES'
     return isForbidden ? null : `${errorText(error)}: backups do not reach the bucket`
   }

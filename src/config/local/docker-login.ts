@@ -1,4 +1,4 @@
-/** Docker's config.json, which people name where a registry's password is wanted. */
+/** Reads a registry password from Docker's config.json, which users may specify as `password_file`. */
 import * as z from 'zod'
 import { parseReference } from '../../host/os/images/registry/reference.ts'
 
@@ -10,7 +10,7 @@ export interface Login {
 const entrySchema = z.object({ auth: z.string(), username: z.string(), password: z.string() }).partial()
 const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
 
-/** @returns undefined for any other file; null if it lacks this login, as where a keychain holds the passwords */
+/** Returns undefined if the text is not a Docker config, and null if it lacks the login (as with a keychain). */
 export function dockerPassword(text: string, { registry, username }: Login): string | null | undefined {
   const auths = configSchema.safeParse(jsonIn(text)).data?.auths
   if (auths === undefined) return undefined

@@ -1,3 +1,4 @@
+/** Reads the webhook settings under `muster.events:`. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import type { ConfigIssue } from '../config-error.ts'
@@ -10,16 +11,16 @@ export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 export type EventFormat = (typeof EVENT_FORMATS)[number]
 
 export interface EventSettings {
-  /** Whoever knows the URL can post there, as with chat services. */
+  /** The webhook URL. It is secret, because chat services let anyone who knows the URL post. */
   readonly url: Secret<string>
-  /** Null: unsigned. */
+  /** The signing key, or null if events are sent unsigned. */
   readonly key: Secret<string> | null
   readonly format: EventFormat
 }
 
 const URL_MAX = 2_048
 const KEY_BYTES_MAX = 4_096
-/** Shorter ones could be guessed. */
+/** The minimum length of the signing key. Shorter keys could be guessed. */
 const KEY_MIN = 16
 
 export const eventKeys = () => ({
@@ -71,7 +72,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
   return named !== undefined && key === null ? null : { url: new Secret(webhook), key, format }
 }
 
-/** Chat services accept only their own format. */
+/** Infers the payload format from the webhook URL, because chat services accept only their own format. */
 function formatAt(webhook: string, hasKey: boolean): EventFormat {
   const { hostname, pathname } = new URL(webhook)
   const isChat =

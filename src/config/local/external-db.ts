@@ -1,4 +1,4 @@
-/** The address of an external k3s datastore. It contains a password, so no message quotes it. */
+/** Reads the URL of an external k3s datastore. The URL contains a password, so messages never quote it. */
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'

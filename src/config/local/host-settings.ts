@@ -1,4 +1,4 @@
-/** Settings of this machine alone, from flags, else environment, files, defaults. */
+/** Reads the machine-local settings. The order of precedence is flags, environment, files, defaults. */
 import { resolve } from 'node:path'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
@@ -29,20 +29,20 @@ export interface HostSettings {
   readonly socketPath: string
   readonly interfaceName: string
   readonly listen: readonly string[]
-  /** UDP. */
+  /** The UDP port of the WireGuard mesh. */
   readonly meshPort: number
-  /** Write machine names to /etc/hosts here, and on servers to the pods' DNS? */
+  /** Whether to write machine names to /etc/hosts and, on servers, to the cluster DNS. */
   readonly names: boolean
   readonly discovery: {
     readonly mdns: boolean
     readonly dht: boolean
     readonly peers: readonly string[]
-    /** Nodes of a public DHT, with peer IDs. */
+    /** The multiaddrs of rendezvous servers or public DHT nodes, including peer IDs. */
     readonly rendezvous: readonly string[]
     readonly rendezvousProtocol: string
   }
   readonly origin: OriginSettings
-  /** Each way, in bytes per second; null: no limit. */
+  /** The rate limit for file transfers in bytes per second in each direction, or null for no limit. */
   readonly contentRate: number | null
   readonly backups: BackupConfig
   readonly page: Listener
@@ -50,36 +50,36 @@ export interface HostSettings {
   readonly os: OsSettings
   readonly events: EventSettings | null
   readonly k3s: LocalK3s
-  /** If muster is to download etcd. */
+  /** The etcd release archives to download. The list is empty if etcd is not downloaded. */
   readonly etcd: KubernetesSettings['artefacts']
 }
 
 interface Listener {
-  /** TCP; 0: none. */
+  /** The TCP port. 0 disables the listener. */
   readonly port: number
   readonly listen: readonly string[]
 }
 
 export interface OriginSettings {
-  /** PEM, trusted besides the system's. */
+  /** A PEM file with CA certificates to trust in addition to the system's. */
   readonly caFile: string | null
-  /** URLs may contain passwords. */
+  /** The proxy environment variables. They are secret, because proxy URLs may contain passwords. */
   readonly proxies: Secret<Readonly<Record<string, string>>>
-  /** So may that of a mirror. */
+  /** Where k3s releases are downloaded from. This is secret, because a mirror URL may contain a password. */
   readonly k3s: Secret<ReleaseSource>
 }
 
-/** Never in the plan. */
+/** The machine-local k3s settings, which are never shared with the cluster. */
 export interface LocalK3s {
-  /** Null: the one in PATH, or the plan's. */
+  /** The path of the binary. If null, muster uses the binary in PATH or the cluster's release. */
   readonly bin: string | null
-  /** Null: the state directory. */
+  /** The directory for downloaded binaries, or null for the state directory. */
   readonly binDirectory: string | null
-  /** Null: the program's default. */
+  /** The data directory of k3s or k0s, or null for its default. */
   readonly dataDirectory: string | null
   /** Shell commands before k3s first starts, and after it is ready. */
   readonly hooks: { readonly before: readonly string[]; readonly after: readonly string[] }
-  /** Null if the servers run the datastore. */
+  /** The URL of an external datastore, or null if the servers run the datastore. */
   readonly externalDb: Secret<string> | null
 }
 
@@ -104,7 +104,7 @@ export const stateDirectoryOf = (
       (isKairos(root) ? DEFAULTS.stateOnKairos : DEFAULTS.state),
   )
 
-/** In Kairos the token alone connects several sites, by a public DHT. Here somebody must name an address. */
+/** Warns that muster needs a peer or rendezvous address to connect sites, whereas Kairos uses a public DHT. */
 function warnOfOneLan({ muster, kairos, warnings }: HostInputs): void {
   const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
   if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
@@ -182,7 +182,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   }
 }
 
-/** Otherwise a typo would show only at the next download, perhaps months later. */
+/** Validates the CA file at startup. Otherwise a typo would surface at the next download, perhaps months later. */
 function readCaFile({ muster, faults }: HostInputs): string | null {
   const path = muster.values.origin?.ca_file
   return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), faults)
@@ -190,13 +190,13 @@ function readCaFile({ muster, faults }: HostInputs): string | null {
 
 const PROXY_VARIABLES = ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'] as const
 
-/** Upper- and lower-case variables, as most programs read them. */
+/** Collects the proxy environment variables in both upper and lower case, as most programs do. */
 export function proxiesIn(env: HostInputs['env']): Record<string, string> {
   const names = PROXY_VARIABLES.flatMap((name) => [name, name.toLowerCase()])
   return Object.fromEntries(names.flatMap((name) => ((value) => (value ? [[name, value]] : []))(env[name])))
 }
 
-/** Service managers write empty variables. */
+/** Treats an empty environment variable as unset, because service managers pass empty variables. */
 export function nonEmpty(variable: string | undefined): string | undefined {
   return variable === '' ? undefined : variable
 }

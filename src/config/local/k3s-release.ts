@@ -1,4 +1,4 @@
-/** Reads from the environment where releases of k3s come from. */
+/** Reads the k3s download mirror and the default k3s release from environment variables. */
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
 import { type ConfigIssue, NOWHERE } from '../config-error.ts'
@@ -6,7 +6,7 @@ import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 type Variables = Readonly<Record<string, string | undefined>>
 
 export function readReleaseSource(env: Variables, faults: ConfigIssue[]): ReleaseSource {
-  // Service managers write empty variables.
+  // Empty variables count as unset, because service managers pass empty variables.
   const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
   return {
     address: mirror ? readMirror(mirror, faults) : OFFICIAL_K3S.address,
@@ -26,7 +26,7 @@ function readMirror(text: string, faults: ConfigIssue[]): string | null {
   return null
 }
 
-/** `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`, for those who build k3s themselves. */
+/** Parses MUSTER_K3S_TESTED, which describes a custom k3s build: `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`. */
 function readTested(text: string, faults: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))

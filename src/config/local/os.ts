@@ -1,4 +1,4 @@
-/** The keys under `muster.os:`, for this machine alone. */
+/** Reads the machine-local OS upgrade settings under `muster.os:`. */
 import { accessSync, constants } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
@@ -15,31 +15,31 @@ import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants 
 import { dockerPassword, type Login } from './docker-login.ts'
 
 export interface OsSettings extends SlotsSettings {
-  /** Of minisign. With any, unsigned images are refused. */
+  /** The trusted minisign public keys. If any key is set, unsigned images are rejected. */
   readonly keys: readonly string[]
   readonly health: HealthSettings
-  /** 0: do not drain. */
+  /** How long to wait for the node to drain. 0 disables draining. */
   readonly drainTimeoutMs: number
-  /** Upgrades may take down servers that the cluster needs. */
+  /** Whether an upgrade may reboot a server even if that makes the cluster unavailable. */
   readonly acceptDowntime: boolean
   /** Disables other programs that would reboot this machine. */
   readonly onlyMusterReboots: boolean
-  /** Kubernetes resources can order upgrades, too. */
+  /** Whether a Rollout resource in Kubernetes can start an upgrade. */
   readonly kubernetes: boolean
-  /** By host, as in a parsed image reference. */
+  /** The settings of each registry, keyed by its host as it appears in a parsed image reference. */
   readonly registries: ReadonlyMap<string, RegistrySettings>
 }
 
 const OS_DEFAULTS = {
   slots: 'auto',
-  /** A check asks a local service; if it takes longer, it hangs. */
+  /** Health checks query local services, so a check that takes longer than this is assumed to hang. */
   healthTimeoutMs: 30_000,
-  /** Twice Kubernetes' default grace period, and time for the replacement. */
+  /** Allows for twice the default grace period of Kubernetes, plus time for replacement pods to start. */
   drainTimeoutMs: 5 * 60_000,
 } as const
 
 const HEALTH_MAX_MS = 600_000
-/** Less than a whole turn (OS_ROLLOUT_STEP_MS). */
+/** The drain timeout must be shorter than a machine's whole rollout step (OS_ROLLOUT_STEP_MS). */
 const DRAIN_MAX_MS = 900_000
 const PASSWORD_BYTES_MAX = 64 * 1024
 
@@ -139,7 +139,7 @@ function readSlots({ muster, faults, warnings }: OsInputs): SlotsSettings {
   return settings
 }
 
-/** It may be on a disk that is not mounted yet. */
+/** Whether the file is executable. Callers only warn, because its disk may not be mounted yet. */
 function isProgram(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
@@ -149,7 +149,7 @@ function isProgram(path: string): boolean {
   }
 }
 
-/** Otherwise a typo would show only in the middle of an upgrade. */
+/** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
 function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings> {
   const { muster, faults } = inputs
   const place = muster.place('os.registries')
@@ -204,7 +204,7 @@ function readPassword(
   const source = readConfigFile(file, false, faults, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
   const ofDocker = dockerPassword(source.text, login)
-  // A member with such a file has run before, and must go on starting.
+  // Only warn, because existing members that have such a file must still be able to start.
   if (ofDocker === null) {
     warnings.push({
       code: 'config.ignored',

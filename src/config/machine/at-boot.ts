@@ -1,6 +1,6 @@
 /**
- * Turns /oem/90_custom.yaml into the files that netplan and cloud-init read. They never see the file itself, so the token
- * cannot get into their caches and logs. config/debian/files/usr/lib/muster/cloud-config runs this at each boot.
+ * Generates the netplan and cloud-init configuration from /oem/90_custom.yaml at each boot, for the script
+ * /usr/lib/muster/cloud-config. Neither program reads the original, so the token stays out of their caches and logs.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -14,7 +14,7 @@ import { type MachineConfig, type MachinePart, readMachineFile } from './machine
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
 
-/** What lets people in. The script brings it from the recovery partition, and takes it back there. */
+/** A copy of the login and network settings. The boot script syncs it with the recovery partition. */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
   'users',
@@ -30,19 +30,19 @@ const NETPLAN = 'run/netplan/50-cloud-config.yaml'
 const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
 const KEPT_NAME = 'usr/local/etc/hostname'
 
-/** Whether this is muster's own Debian, where the script has begun. */
+/** Whether this machine runs muster's own Debian image and its cloud-config boot script has started. */
 export const appliesCloudConfig = (root: string): boolean => existsSync(join(root, dirname(LOGIN_COPY)))
 
 export interface Machine {
   readonly root: string
   readonly cards: readonly NetworkInterface[]
-  /** muster has run here, so a cluster may know the machine by its name. */
+  /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
   isKnown(): boolean
-  /** netplan has refused the file's network. */
+  /** Use the network settings of the previous boot, because netplan rejected the current settings. */
   readonly takesLastNetwork?: boolean | undefined
 }
 
-/** @returns the faults of the file; all that has none is applied */
+/** Applies all valid keys of the cloud-config, and returns the errors in the other keys. */
 export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
   const faults: ConfigIssue[] = []
@@ -57,7 +57,7 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return faults
   }
-  // In recovery no files are written and no commands run: they may be what broke the machine.
+  // Recovery skips `write_files` and commands, because they may be what broke the machine.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (isRecovery) return faults
   rename(machine, config)
@@ -65,12 +65,12 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   return faults
 }
 
-/** Of the file that stays: a system on trial must not bind the disk to what the last one cannot reach. */
+/** Reads `disk_encryption` from /oem, not from an unconfirmed upgrade: a rollback must still unlock the disk. */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
   null
 
-/** Renews the /oem that an encrypted disk has until it is open. */
+/** Updates the unencrypted copy of /oem that the machine uses until its disk is unlocked. */
 export function keepClearCopy(root: string): void {
   if (!isEncrypted(root)) return
   const { clear } = diskPlaces(root)
@@ -82,7 +82,7 @@ export function keepClearCopy(root: string): void {
     if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
 }
 
-/** Without passwords in clear text, by which a thief could log in to the other machines. */
+/** Returns the login settings without clear-text passwords, which a disk thief could use on other machines. */
 function clearPart({ config: { users, chpasswd }, written }: MachinePart): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,
@@ -95,10 +95,10 @@ function clearPart({ config: { users, chpasswd }, written }: MachinePart): objec
   }
 }
 
-/** For a card that appears after the boot. */
+/** Regenerates the netplan configuration when a network interface appears after boot. */
 export const applyNetwork = (machine: Machine): void => writeNetwork(machine, readBoth(machine, []).config)
 
-/** A slip in the file must not lock people out: what it then lacks stays as in the last boot. */
+/** Reads the cloud-config. On errors, the previous boot's login settings fill the gaps, to avoid a lockout. */
 function readBoth({ root, takesLastNetwork }: Machine, faults: ConfigIssue[]): MachinePart {
   const now = readMachineFile(machineFileOf(root), faults)
   const last = readMachineFile(join(root, LOGIN_COPY), [])
@@ -119,7 +119,7 @@ function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig)
   else write(join(root, NETPLAN), netplan)
 }
 
-/** cloud-init reads YAML 1.1, where more words need quotes. */
+/** Serialises as YAML 1.1, which cloud-init reads and in which more strings need quotes. */
 export const yamlFor = (content: object): string =>
   stringify(content, {
     version: '1.1',
@@ -128,13 +128,13 @@ export const yamlFor = (content: object): string =>
     aliasDuplicateObjects: false,
   })
 
-/** Only root reads it: there are passwords in it. */
+/** Writes a YAML file that only root can read, because it may contain passwords. */
 function write(path: string, content: object): void {
   mkdirSync(dirname(path), { recursive: true })
   writeDurablySync(path, yamlFor(content))
 }
 
-/** Replaces only the name that the initrd made up, and not one that a person chose. */
+/** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
 function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void {
   const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
   const name = nameOf(config, id, cards)

@@ -1,9 +1,9 @@
 /**
- * The machine's keys of a cloud-config, as `muster upgrade --with-config` carries them: behind the end of the system's
- * file system, which ignores them. So checksum and signature cover them, and they fall back with their slot.
+ * Handles the machine settings that `muster upgrade --with-config` appends to an OS image, after the end of its file
+ * system. The image's checksum and signature cover these settings, and they roll back together with the slot.
  *
- * A system on trial applies them and leaves /oem alone. Once it is confirmed they go into the machine's file, where
- * people can edit them and later systems find them.
+ * An unconfirmed upgrade applies the settings without changing /oem. After confirmation they are written to the
+ * machine's cloud-config, where users can edit them and later images find them.
  */
 import { existsSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -19,16 +19,16 @@ import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.t
 import { outlineOf } from './outline.ts'
 
 export const CLOUD_CONFIG = 'oem/90_custom.yaml'
-/** Which system's keys went into that file last, and what they replaced. */
+/** Records which image's settings were last written to the cloud-config, and the settings that they replaced. */
 const RECORD = 'oem/carried.json'
-/** What the running system brought. Its slot's file may be replaced while it runs. */
+/** A copy of the settings appended to the running image, whose file may be replaced while it runs. */
 const BROUGHT = 'run/muster-cloud-config/carried.yaml'
 const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 
 const BLOCK_BYTES = 4096
 const FOOT_BYTES = 32
 const FOOT = /^muster cloud-config 1 (\d{10})$/
-/** Of the file system. Staging makes it from the checksum of the whole file. */
+/** The offset of the file system UUID. Staging derives the UUID from the checksum of the whole image. */
 const UUID_AT = 1_128
 
 export const keysText = (keys: object): string =>
@@ -42,19 +42,19 @@ export function trailerOf(keys: object): Buffer {
   return Buffer.concat([Buffer.alloc(BLOCK_BYTES - (end.length % BLOCK_BYTES)), end])
 }
 
-/** Null if that system brings none. */
+/** Returns the settings appended to an OS image, or null if there are none. */
 function keysIn(system: string): string | null {
   const end = statSync(system).size - FOOT_BYTES
   const [, length] = FOOT.exec(readPart(system, end).toString()) ?? []
   return length === undefined ? null : readPart(system, end - Number(length), Number(length)).toString()
 }
 
-/** Only this much, for a later release may have written the keys. */
+/** Parses only the fields that are needed here, because a later release may have written the settings. */
 const filesSchema = z.object({
   write_files: z.array(z.object({ path: z.string(), permissions: z.string().optional() })).default([]),
 })
 
-/** Why a machine with an encrypted disk must not take these keys. */
+/** Returns an error message if the settings would store a private file outside the encrypted partition. */
 export function exposureOf(keys: unknown): string | null {
   const secret = filesSchema.parse(keys).write_files.find(({ permissions }) => isPrivateMode(permissions))
   if (secret === undefined) return null
@@ -65,7 +65,7 @@ export const EXPOSURE_HINT = 'take it out and build again, or leave out --with-c
 
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 
-/** Once in each boot. Passive and recovery take the machine's file: their own keys may let in somebody who has left. */
+/** Extracts the active image's settings at boot. Other slots use /oem, as their settings may hold revoked logins. */
 export function unpackCarried(root: string): void {
   const slot = join(root, ACTIVE)
   if (!existsSync(join(root, 'run/cos/active_mode')) || !existsSync(slot)) return
@@ -77,7 +77,7 @@ export function unpackCarried(root: string): void {
   )
 }
 
-/** An empty file would be a fault, after which the last boot's accounts stay. */
+/** Represents empty settings. An empty file would be an error, which would keep the previous boot's accounts. */
 const NO_KEYS = 'users: []\n'
 
 const recordSchema = z
@@ -100,20 +100,20 @@ function stateOf(root: string) {
 const note = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
 
-/** Name and text of the record without the keys in it, for the clear part of an encrypted disk. */
+/** Returns the name and text of carried.json without the saved settings, for the unencrypted partition. */
 export function clearRecord(root: string): readonly [string, string] {
   const record = recordSchema.parse(jsonOrNull(readPart(join(root, RECORD), 0).toString()))
   return [basename(RECORD), JSON.stringify({ ...record, before: { system: '', keys: '' } })]
 }
 
-/** The file whose keys about the machine count now. */
+/** Returns the path of the file whose machine settings are currently in effect. */
 export const machineFileOf = (root: string): string =>
   join(root, stateOf(root).isPending ? BROUGHT : CLOUD_CONFIG)
 
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
 /**
- * A cluster's only server is its own leader, so it would pass the usual trial with any network.
+ * Detects new network settings that isolate this machine. A sole server would pass the usual health check anyway.
  * @param others the other members
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
@@ -124,7 +124,7 @@ export function carriedError(root: string, others: readonly { readonly alive: bo
   return isDeepStrictEqual(before, after) ? null : 'with its new network it reaches no other machine'
 }
 
-/** For a system that has passed its trial. It can be repeated after a cut anywhere. */
+/** Writes a confirmed upgrade's settings to the cloud-config. This is safe to repeat after a power failure. */
 export function keepCarried(root: string): void {
   const { system, keys, record, isPending } = stateOf(root)
   if (!isPending) return
@@ -135,7 +135,7 @@ export function keepCarried(root: string): void {
   note(root, { system, isWritten: true, before })
 }
 
-/** Before a rollback: the previous system gets the keys that it had. */
+/** Restores the previous image's machine settings before a rollback. */
 export function undoCarried(root: string): void {
   const { system, record } = stateOf(root)
   if (system === '' || record.system !== system) return
@@ -144,7 +144,7 @@ export function undoCarried(root: string): void {
   note(root, { ...record, system: record.before.system, isWritten: true })
 }
 
-/** @throws ConfigError: a file that cannot be read must not be replaced, for it has the token */
+/** Splits the cloud-config into machine settings and the rest. Throws if it is unreadable, to keep its token safe. */
 function partsOf(root: string): { machine: string; rest: string } {
   const faults: ConfigIssue[] = []
   const document = ConfigDocument.read(join(root, CLOUD_CONFIG), faults)

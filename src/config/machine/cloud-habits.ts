@@ -1,4 +1,4 @@
-/** What files for clouds often have, and what becomes of it on a read-only system whose every boot is cloud-init's first. */
+/** Detects common cloud-config keys and commands that fail on a read-only OS which reruns cloud-init at each boot. */
 import type { Refuse } from './values.ts'
 
 const BUILT = 'each build takes that day’s packages'
@@ -7,7 +7,7 @@ const NO_DEFAULT = 'there is no default account: write one into `users:`, with i
 const FORMATS = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
 export const NO_IMPORTS = 'machines fetch no keys: copy them into `ssh_authorized_keys`'
 
-/** These are left out with a remark. */
+/** Keys that are ignored with a warning, each with the reason. */
 export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
   ['package_update', BUILT],
   ['package_upgrade', BUILT],
@@ -21,7 +21,7 @@ export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
   ['final_message', 'the machine’s screen says when it is ready'],
 ])
 
-/** These are refused, because a machine would lack what they ask for. */
+/** Unsupported keys, each with an alternative. They are rejected because the machine would lack what they request. */
 export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
   ['user', NO_DEFAULT],
   ['password', NO_DEFAULT],
@@ -34,7 +34,7 @@ export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
   ['autoinstall', 'it is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
 ])
 
-/** Only as a whole command: behind a condition it may run just once. */
+/** Matches an unconditional reboot or shutdown command. A conditional command may run only once, and is allowed. */
 const ENDS_THE_BOOT =
   /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/
 const INSTALLS = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
@@ -42,7 +42,7 @@ const STARTS_KUBERNETES = /\bget\.(k3s\.io|k0s\.sh)\b/
 
 type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | string[])[] | undefined }
 
-/** For the build alone: a machine that has such a file goes on doing what it says. */
+/** Checks `bootcmd` and `runcmd` at build time only. Installed machines keep running their existing commands. */
 export function checkCommands(config: Commands, refuse: Refuse, remark: Refuse): void {
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {

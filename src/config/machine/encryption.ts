@@ -1,10 +1,10 @@
-/** The key `disk_encryption`: true, or the tang servers that open the disks in place of the other machines. */
+/** Defines the key `disk_encryption`: true to unlock disks through other machines, or a list of Tang servers. */
 import * as z from 'zod'
 import { flag, listOf, matching, textOr, textThat } from './values.ts'
 
 const SERVERS_MAX = 8
 
-/** No https: an authority of `ca_certs` would count while the machine runs, and be missing when it has to open its disk. */
+/** A Tang URL. HTTPS is rejected, because the CAs from `ca_certs` are not available while the disk is locked. */
 const url = textThat(
   (given) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
   'is not the address of a tang server',

@@ -1,4 +1,4 @@
-/** Lets a system's own netplan and cloud-init judge what each machine would get, and leads their words back to the file's lines. */
+/** Validates a cloud-config with the image's own netplan and cloud-init, and maps their errors to source lines. */
 import { execa } from 'execa'
 import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
@@ -11,7 +11,7 @@ import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
 
 const JUDGE = '/usr/lib/muster/judge'
 
-/** Without a network, and with all changes in memory. */
+/** The `unshare` flags that isolate the validator from the host's network, mounts and processes. */
 const APART = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
 const IN_A_COPY = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/upper tmp/work tmp/root
 mount -t overlay -o lowerdir=.,upperdir=tmp/upper,workdir=tmp/work overlay tmp/root
@@ -27,7 +27,7 @@ const NETPLAN = 'netplan.readthedocs.io describes its keys'
 const CLOUD_INIT = 'correct it or take it out; docs.cloud-init.io describes its keys'
 const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
 
-/** Needs root. @param root of the system */
+/** Runs the validators in an in-memory overlay, which needs root. @param root the image's root directory */
 export async function judge(
   { document, config, written, unread }: MachineReview,
   root: string,
@@ -73,14 +73,14 @@ export async function judge(
   const unknown = unread
     .filter((key) => !answer.keys.includes(key))
     .map((key) => fault([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
-  // The trial runs no commands, and these may make what it misses.
+  // Validation skips `bootcmd`. If `bootcmd` creates accounts, cloud-init's errors may be false, so only warn.
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
   const all = [...unknown, ...ofNetplan, ...(isSure ? ofCloudInit : [])]
   const faults = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
   return { faults, remarks: isSure ? [] : ofCloudInit }
 }
 
-/** A machine that the file does not name, and one for each card, with the cards that share a bond or bridge with it. */
+/** Lists the interface sets to validate: none, and each MAC address with the others in its bond or bridge. */
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])
@@ -90,7 +90,7 @@ function machinesIn(network: Network): NetworkInterface[][] {
   return [[], ...cards.map(({ own }) => cards.filter((other) => !own.isDisjointFrom(other.own)))]
 }
 
-/** The lines after netplan's first quote the file, which may have the password of a Wi-Fi. */
+/** Parses only the first line of a netplan error. Later lines quote the file, and may show a Wi-Fi password. */
 function readNetplan(said: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
   const first =
     /^.*(Error in network definition|ERROR).*/m.exec(said)?.[0] ?? said.trim().split('\n').at(-1) ?? ''

@@ -1,4 +1,4 @@
-/** The keys of a cloud-config that are about the machine, in muster's own Debian: accounts, name, time, files, network. */
+/** Parses the machine settings of a cloud-config for muster's Debian image: accounts, name, time, files, network. */
 import { posix } from 'node:path'
 import * as z from 'zod'
 import { type ConfigIssue, KEYS_TOLD } from '../config-error.ts'
@@ -29,7 +29,7 @@ import {
   UNREAD,
 } from './values.ts'
 
-/** Options such as `from="…"` may come first. Every public key begins with the length of its type: AAAA. */
+/** An authorized_keys line, which may start with options such as `from="…"`. Key data always starts with AAAA. */
 const sshKey = matching(
   /^[^\n]*\b(ssh|ecdsa|sk)-\S+ AAAA[A-Za-z0-9+/]{40,}={0,2}( [^\n]*)?\n?$/,
   'is not a public SSH key',
@@ -64,7 +64,7 @@ const account = mapOf({
 
 export type Account = z.output<typeof account>
 
-/** cloud-init also takes a name alone, and dashes in the keys. This system has no default account. */
+/** Normalises a `users` entry: expands a bare name, accepts dashes in keys, and drops the unsupported `default`. */
 function inOneForm(given: unknown): unknown {
   if (given === 'default') return null
   if (typeof given !== 'object' || given === null) return { name: given }
@@ -75,7 +75,7 @@ const accounts = listOf(z.preprocess(inOneForm, account.nullable())).transform((
   all.filter((one) => one !== null),
 )
 
-/** How Kairos' examples tell machines apart. muster adds these four digits anyway. */
+/** The host name suffix used in Kairos examples. It is removed, because muster appends the same four digits. */
 const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 
 const hostName = matching(
@@ -91,7 +91,7 @@ const namesByInterface = named(interfaceAddress, hostName).superRefine((names, c
       refusing(context)([card], 'has the same name as another card', 'name one card of each machine')
 })
 
-/** config/debian/initramfs-tools/scripts/slots mounts all else read-only. */
+/** The writable directories. config/debian/initramfs-tools/scripts/slots mounts everything else read-only. */
 const WRITABLE = ['/etc', '/home', '/oem', '/opt', '/root', '/run', '/srv', '/tmp', '/usr/local', '/var']
 
 const writtenFile = mapOf({
@@ -111,7 +111,7 @@ const writtenFile = mapOf({
     refusing(context)([], 'has the token in a file that every account can read', 'add `permissions: "0600"`')
 })
 
-/** Of an entry of `write_files`. */
+/** Whether the `permissions` of a `write_files` entry deny read access to other users. */
 export const isPrivateMode = (permissions = '0644'): boolean => Number(permissions.at(-1)) < 4
 
 const commands = listOf(
@@ -141,11 +141,11 @@ export type MachineConfig = z.output<typeof machineSchema>
 
 export interface MachinePart {
   readonly config: MachineConfig
-  /** The same keys, as they were written. */
+  /** The same keys as in `config`, with their original, unparsed values. */
   readonly written: Readonly<Record<string, unknown>>
 }
 
-/** Top-level keys that no table of muster has. */
+/** Lists the top-level keys that muster does not support, each with a hint if one is known. */
 function otherKeys(document: ConfigDocument): { key: string; cure: string | null }[] {
   const ours = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
   const known = [...ours, ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
@@ -164,7 +164,7 @@ export function readMachineFile(path: string, faults: ConfigIssue[]): MachinePar
   return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
 }
 
-/** A key with a fault anywhere below it is left out as a whole: half a list of commands may do harm. */
+/** Parses the machine settings. Any error drops its whole top-level key: a partial command list could do harm. */
 function readMachineConfig(document: ConfigDocument, faults: ConfigIssue[]): MachinePart {
   for (const { key, cure } of otherKeys(document))
     if (cure !== null)
@@ -189,11 +189,11 @@ export interface MachineReview extends MachinePart {
   readonly document: ConfigDocument
   readonly faults: ConfigIssue[]
   readonly remarks: ConfigIssue[]
-  /** Top-level keys without an effect, which cloud-init may or may not know. */
+  /** The top-level keys that muster ignores. They may or may not be valid cloud-init keys. */
   readonly unread: readonly string[]
 }
 
-/** As the build reads it before it begins, which is stricter than a boot. */
+/** Validates the machine settings before a build. These checks are stricter than the checks at boot. */
 export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const faults: ConfigIssue[] = []
   const remarks: ConfigIssue[] = []
@@ -226,7 +226,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   return { document, config, written, faults, remarks, unread }
 }
 
-/** Whether somebody can log in, by SSH or at the machine. */
+/** Whether the configuration lets anyone log in, over SSH or at the console. */
 export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [], chpasswd }: MachineConfig): boolean =>
   (chpasswd?.users ?? []).some(({ password }) => password !== LOCKED) ||
   keys.length > 0 ||

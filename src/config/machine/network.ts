@@ -1,6 +1,6 @@
 /**
- * The `network:` block, in netplan's form. netplan judges it (judges.ts). muster reads only what tells the machines'
- * entries apart, and finds the mistakes that netplan lets pass.
+ * Parses the `network:` block, which is in netplan format. netplan does most of the validation (judges.ts). muster
+ * reads only the fields that assign entries to machines, and detects mistakes that netplan accepts.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -20,7 +20,7 @@ import {
 
 const isRange = (given: string): boolean => isIP(given.split('/')[0] ?? '') !== 0 && ipaddr.isValidCIDR(given)
 
-/** An address with options, such as a label, is the key of a map. */
+/** Returns the CIDR of an `addresses` item. An address with options, such as a label, is written as a map key. */
 const rangeIn = (given: unknown): string =>
   typeof given === 'string' ? given : (Object.keys(given ?? {})[0] ?? '')
 
@@ -30,14 +30,14 @@ const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
   abort: true,
 })
 
-/** The kernel's limit, of which netplan only warns. */
+/** An interface name within the kernel's length limit. netplan only warns about longer names. */
 const linkName = matching(
   /^[^\s/:]{1,15}$/,
   'cannot be the name of a network interface',
   'use at most 15 letters, digits, dots and dashes',
 )
 
-/** This system has only networkd. netplan refuses what would need NetworkManager. */
+/** Drops `renderer`, because the image has only networkd. netplan rejects settings that need NetworkManager. */
 const withoutRenderer = <Rest extends z.ZodType>(rest: Rest) =>
   z.preprocess((given) => {
     if (typeof given !== 'object' || given === null || !('renderer' in given)) return given
@@ -94,11 +94,11 @@ export interface NetworkEntry {
   readonly name: string
   readonly settings: z.output<typeof entrySchema>
   readonly addresses: readonly string[]
-  /** The address of its card, if it names one. */
+  /** The MAC address that the entry matches, or null. */
   readonly card: string | null
-  /** The entries that it lies on. */
+  /** The names of the underlying entries: the members of a bond or bridge, or the parent of a VLAN. */
   readonly lower: readonly string[]
-  /** It leads to no other machine, as a bridge without a card. */
+  /** Whether the interface is local to the machine, such as loopback or a bridge without members. */
   readonly isInternal: boolean
 }
 
@@ -126,11 +126,11 @@ export const entriesOf = (network: Network): NetworkEntry[] =>
       }),
     )
 
-/** The keys that are for all machines, as they are written. */
+/** Returns the keys of `network:` that are not interface definitions. They apply to all machines. */
 export const besideEntries = (network: Network): object =>
   Object.fromEntries(Object.entries(network).filter(([key]) => !Object.hasOwn(SECTIONS, key)))
 
-/** The names of the entries that count on a machine with these cards. A bond needs only one of its cards. */
+/** Returns the entries that apply to a machine with these MAC addresses. A bond needs only one of its members. */
 export function namesOn(entries: readonly NetworkEntry[], cards: readonly string[]): ReadonlySet<string> {
   const names = new Set<string>()
   for (let before = -1; before < names.size; ) {
@@ -166,10 +166,10 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   }
 }
 
-/** The kernel takes no route through a gateway that it cannot reach, and nothing else would say so. */
+/** Rejects gateways outside the interface's subnets. The kernel refuses such routes, and nothing else reports it. */
 function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
   const { routes = [], gateway4, dhcp4 } = settings
-  // netplan aborts on this one, and names no line.
+  // netplan aborts without a line number on a default route that has no gateway.
   const aimless = routes.findIndex(({ to, via, from }) => to === 'default' && (via ?? from) === undefined)
   if (aimless !== -1)
     refuse([section, name, 'routes', aimless], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
@@ -190,7 +190,7 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
 }
 
 /**
- * For a file that several machines get: no two of them may have the same address.
+ * Checks that no two machines that share this cloud-config would get the same IP address.
  * @param shared the cluster's `address`
  */
 export function checkAddresses(network: Network, shared: string | null, refuse: Refuse): void {

@@ -1,15 +1,15 @@
-/** What a cloud-config for all machines means for one of them: its name, and what netplan and cloud-init get. */
+/** Derives one machine's host name, netplan and cloud-init configuration from the shared cloud-config. */
 import type { Account, MachineConfig } from './machine-config.ts'
 import { besideEntries, entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
 import { passwordOf } from './password.ts'
 
 export interface NetworkInterface {
   readonly name: string
-  /** The one that it was made with, also inside a bond. */
+  /** The permanent MAC address, which stays the same even inside a bond. */
   readonly address: string
 }
 
-/** Null if the file gives this machine no name. Kubernetes takes two nodes of the same name for one. */
+/** Returns the configured host name, or null. Names must be unique, because Kubernetes identifies nodes by name. */
 export function nameOf(
   { hostname }: MachineConfig,
   machineId: string,
@@ -21,14 +21,14 @@ export function nameOf(
 }
 
 /**
- * As in 80-dhcp.network: k3s does not start without a default route. Any other one wins over this. The metrics are the
- * highest that netplan takes, which complains of equal ones.
+ * A last-resort default route, as in 80-dhcp.network, because k3s does not start without a default route. The metrics
+ * count down from netplan's maximum, because netplan warns about equal metrics.
  */
 const lastRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
 
 /**
- * Only the entries for this machine's cards, or null if there are none. netplan would also make the bonds and bridges of
- * other machines, and give them those machines' addresses.
+ * Returns the netplan configuration for this machine's interfaces, or null if no entry applies. Without this filter,
+ * netplan would also create other machines' bonds and bridges, with their IP addresses.
  */
 export function netplanOf(network: Network, cards: readonly NetworkInterface[]): object | null {
   const entries = entriesOf(network)
@@ -36,7 +36,7 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
     entries,
     cards.map(({ address }) => address),
   )
-  // netplan finds a Wi-Fi card only by its name.
+  // netplan can match a Wi-Fi interface only by name, not by MAC address.
   const interfaceName = ({ section, card }: NetworkEntry): string | undefined =>
     section === 'wifis' ? cards.find(({ address }) => address === card)?.name : undefined
   const names = new Map(
@@ -53,7 +53,7 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
     sections[section] = {
       ...sections[section],
       [called]: {
-        // Without an answer from DHCP the machine chooses an address itself.
+        // Fall back to a link-local address if DHCP does not answer.
         ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
         ...settings,
         ...(!isInternal &&
@@ -75,9 +75,9 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
 }
 
 export interface UserIds {
-  /** The accounts that the system has by itself. */
+  /** The UIDs of the accounts that are built into the image, by name. */
   readonly system: ReadonlyMap<string, number>
-  /** The owners of the directories in /home. */
+  /** The UID that owns each directory in /home, by directory name. */
   readonly homes: ReadonlyMap<string, number>
 }
 
@@ -89,7 +89,7 @@ export function cloudInitOf(
   systemGroups: readonly string[] = [],
 ): object {
   const { hostname, network, disk_encryption, users = [], ...rest } = config
-  // /etc/passwd is new at each boot and /home is not. So an account gets the ID of its files, and never that of another's.
+  // /etc/passwd is reset at each boot but /home persists, so each account must get the UID of its home directory.
   const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
   const idOf = ({ name, uid, system }: Account): number | undefined => {
     if (uid !== undefined || system === true || ids.system.has(name)) return uid
@@ -100,7 +100,7 @@ export function cloudInitOf(
     taken.add(free)
     return free
   }
-  // useradd makes a group of the account's name, and fails if there is one. Joining that one could give rights: `admin`.
+  // useradd fails if a group has the account's name. Use `users` then: joining a group like `admin` grants rights.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
@@ -109,23 +109,23 @@ export function cloudInitOf(
   return {
     ...withoutEmpty(rest),
     ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
-    // Else each boot would demand a new password, and forget it.
+    // Password expiry would force a change after every boot, because changed passwords do not persist.
     ...(rest.chpasswd && { chpasswd: withoutEmpty({ ...rest.chpasswd, expire: false }) }),
     users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
   }
 }
 
-/** cloud-init takes a text with commas, a map of groups to members, or a list of both. */
+/** Lists the names in cloud-init's `groups`: a comma-separated string, a map of groups, or a list of either. */
 const groupNames = (given: unknown): string[] =>
   [given ?? []]
     .flat()
     .flatMap((each) => (typeof each === 'string' ? each.split(/\s*,\s*/) : Object.keys(each ?? {})))
 
-/** cloud-init's schema refuses an empty list, and a key without a value. */
+/** Removes empty lists and null values, which cloud-init's schema rejects. */
 const withoutEmpty = (keys: object): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
-/** By itself cloud-init would lock a password. An account without one is always locked, and its SSH keys still work. */
+/** Builds a cloud-init user. Unlike cloud-init's default, a configured password is unlocked. SSH keys always work. */
 function accountOf(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account
   const password = passwordOf(account)

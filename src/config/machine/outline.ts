@@ -1,4 +1,4 @@
-/** What a machine's file has, as names and checksums: enough to say what an upgrade changes, with no password in it. */
+/** Summarises machine settings as names and checksums, to show what an upgrade changes without exposing passwords. */
 import { hash } from 'node:crypto'
 import { stringify } from 'yaml'
 import type { MachineConfig } from './machine-config.ts'
@@ -16,7 +16,7 @@ type Named = readonly [name: string, value: unknown]
 const keysOf = (account: string, keys: readonly string[] = []): Named[] =>
   keys.map((key) => [`the SSH key …${/ AAAA\S*(\S{8}.*)/.exec(key)?.[1]} of ${account}`, key.trim()])
 
-/** Without `hostname`: a machine keeps its name. */
+/** Lists each setting with its checksum. `hostname` is omitted, because an upgrade never renames a machine. */
 export function outlineOf(config: MachineConfig): OutlineItem[] {
   const {
     users = [],

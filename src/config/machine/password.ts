@@ -1,4 +1,4 @@
-/** An account's password. As in Kairos, `passwd` may be the password itself; cloud-init takes only a hash there. */
+/** Parses account passwords. As in Kairos, `passwd` may be clear text, although cloud-init accepts only a hash. */
 import * as z from 'zod'
 import { flag, listOf, mapOf, matching, type Refuse, refusing, text } from './values.ts'
 
@@ -9,7 +9,7 @@ interface PasswordKeys {
 }
 
 const HASH = /^\$\S+\$\S+$/
-/** What stands in /etc/shadow where no password works: `*`, `!!`, `*LK*`, or a hash behind `!`. Not `!Secret7`. */
+/** Matches the /etc/shadow markers for a locked password: `*`, `!!`, `*LK*` or `!HASH`, but not `!Secret7`. */
 const NO_PASSWORD = /^([*!]+(\$\S+\$\S+|[01x]|LK|NP|lock(ed)?|disabled|invalid|none)?[*!]*)?$/i
 
 export const isShadowField = (given: string): boolean =>
@@ -33,7 +33,7 @@ const AMBIGUOUS: readonly RegExp[] = [
 const isAmbiguous = (given: string): boolean =>
   !isShadowField(given) && AMBIGUOUS.some((pattern) => pattern.test(given.trim()))
 
-/** The password under cloud-init's key for it, or null if none may work. A `|` block ends in a line break. */
+/** Returns the password under the matching cloud-init key, without trailing newlines, or null if locked or unset. */
 export function passwordOf({ passwd = '', ...given }: PasswordKeys): PasswordKeys | null {
   const field = (given.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
   if (field !== '') return HASH.test(field) ? { hashed_passwd: field } : null
@@ -81,7 +81,7 @@ const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
   })
   .pipe(change)
 
-/** In the form with `users`. In a `list`, cloud-init would take `*` or a `$y$` hash for the password itself. */
+/** Converts `chpasswd.list` to `chpasswd.users`, because cloud-init treats `*` or `$y$…` in a list as clear text. */
 export const chpasswdSchema = mapOf({
   expire: flag.optional(),
   users: listOf(change).nullish(),

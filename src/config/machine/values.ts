@@ -1,6 +1,6 @@
 /**
- * The kinds of values in the machine's part of a cloud-config. Each arrives as the text that was written, because YAML's
- * versions disagree on `0600`, `no` and `52:54:00:12:34:56`. No message quotes a value: it may be a password.
+ * Defines value schemas for machine settings. Values are parsed from their source text, because YAML versions disagree
+ * on `0600`, `no` and `52:54:00:12:34:56`. Messages never quote a value, which may be a password.
  */
 import * as z from 'zod'
 import type { ConfigIssue } from '../config-error.ts'
@@ -48,11 +48,11 @@ export const listOf = <Item extends z.ZodType>(item: Item) => z.array(item, must
 export const named = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
   z.record(name, value, mustBe('a map'))
 
-/** For netplan, to which every value is text. No key is needed, and others go to it as they are written. */
+/** A schema for a netplan map. All keys are optional, and unknown keys are passed to netplan unchanged. */
 export const openMapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.looseObject(shape, mustBe('a map')).partial()
 
-/** For cloud-init, which judges the other keys. Only a slip of one of these is refused at once. */
+/** A schema for a cloud-init map. Likely typos of known keys are rejected, and cloud-init validates other keys. */
 export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z
     .object(shape, mustBe('a map'))
@@ -64,7 +64,7 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
       }
     })
 
-/** Unlike a union, it passes on the faults of the form that was meant. */
+/** Picks a schema by whether the value is a string. Unlike a union, it reports only that schema's errors. */
 export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
   z.unknown().transform((given, context): z.output<First> | z.output<Second> => {
     const result = typeof given === 'string' ? ifText.safeParse(given) : otherwise.safeParse(given)

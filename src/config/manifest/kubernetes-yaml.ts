@@ -1,13 +1,13 @@
 /**
- * YAML as Kubernetes reads it. Its parser follows YAML 1.1 and is lenient, so it takes files that the `yaml`
- * package refuses: a key twice, or brackets and quotes that go on in a line without indentation.
+ * Parses YAML as Kubernetes does. Its lenient YAML 1.1 parser accepts input that the `yaml` package rejects: duplicate
+ * keys, and bracketed or quoted values that continue on an unindented line.
  */
 import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
 
-/** The message goes on after the name of the file. */
+/** An error or warning about a manifest. The message is displayed after the file name. */
 export interface Remark {
   readonly message: string
   readonly hint: string
@@ -20,12 +20,12 @@ type YamlDocument =
 const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
 
-/** One at a time, because a parsed document takes some forty times its size in memory. */
+/** Yields one document at a time, because a parsed document uses about forty times its size in memory. */
 export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
     const read = readDocument(part, line)
-    // k3s looks at a document's first character, which after a --- in the file's first line is a dash.
+    // k3s detects JSON by a document's first character. A --- on the file's first line is part of the document.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
       ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
@@ -72,7 +72,7 @@ function parse(text: string) {
   return { document, lines, error: document.errors[0] }
 }
 
-/** Also turns `yes` and `off` into the booleans that they are for Kubernetes. */
+/** Finds errors and duplicate keys, and converts values such as `yes` and `off` to booleans as Kubernetes does. */
 function inspect(document: Document, lineOf: (offset?: number) => number) {
   const faults: Remark[] = []
   const warnings: Remark[] = []
@@ -115,7 +115,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
 /** No manifest is nested deeper than this many columns. */
 const INDENT_MAX = 200
 
-/** Indents the further lines of what stands in brackets or quotes. That changes no value and no line number. */
+/** Indents the continuation lines of bracketed and quoted values, without changing values or line numbers. */
 function indented(text: string): string {
   let done = ''
   let rest = text
@@ -129,10 +129,10 @@ function indented(text: string): string {
   return done + rest
 }
 
-/** The lexer's marks, which are not in the text. */
+/** Control tokens that the YAML lexer emits but that are not part of the source text. */
 const [DOCUMENT, BROKEN_FLOW, SCALAR] = ['\x02', '\x18', '\x1f']
 
-/** Tokens with their offsets. Those of plain and block scalars are left out, since they may begin with anything. */
+/** Yields tokens with their offsets. Plain and block scalars are skipped, as they may start with any character. */
 function* tokensOf(text: string): Generator<readonly [token: string, offset: number]> {
   let offset = 0
   let isScalar = false
@@ -149,7 +149,7 @@ function firstOpener(text: string): number | null {
   return null
 }
 
-/** At the top of a document the lexer asks for no indentation, and so finds the value's true end. */
+/** Measures a bracketed or quoted value by lexing it as a top-level value, which needs no indentation. */
 function lengthOfValue(text: string): number {
   let depth = 0
   for (const [token, offset] of tokensOf(text)) {

@@ -1,12 +1,12 @@
-/** A manifest's objects with all their fields, for the daemon. */
+/** Parses a manifest into complete Kubernetes objects for the daemon. */
 import { setImmediate } from 'node:timers/promises'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { yamlDocuments } from './kubernetes-yaml.ts'
 import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
 
 /**
- * Pauses after each document, since a large manifest takes seconds and the daemon's heartbeats must go on.
- * @returns why k3s and k0s cannot read these bytes, or null
+ * Yields to the event loop after each document, so that a large manifest does not delay the daemon's heartbeats.
+ * @returns why k3s and k0s cannot read the manifest, or null
  */
 export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknown, string | null, undefined> {
   const fault = (): string => {

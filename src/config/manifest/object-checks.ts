@@ -1,4 +1,4 @@
-/** What Kubernetes refuses in an object, as far as that is known without asking it. */
+/** Detects mistakes that Kubernetes would reject in an object, without contacting the API server. */
 import { keyText } from '../config-error.ts'
 import type { Remark } from './kubernetes-yaml.ts'
 
@@ -59,7 +59,7 @@ const DATA = new Map([
   ['Secret', [['data'], ['stringData']]],
 ])
 
-/** Of a Pod, of a Deployment and its like, and of a CronJob. */
+/** The paths to the pod spec in a Pod, in a Deployment or similar workload, and in a CronJob. */
 const POD_SPECS = [
   ['spec'],
   ['spec', 'template', 'spec'],

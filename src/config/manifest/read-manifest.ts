@@ -1,4 +1,4 @@
-/** Reads a manifest as Kubernetes' programs do, and says beforehand what they will not take. */
+/** Parses a manifest as Kubernetes tools do, and reports in advance what they would reject. */
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
@@ -6,36 +6,36 @@ import { stray } from '../reading/pasted-text.ts'
 import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectWarnings } from './object-checks.ts'
 
-/** etcd accepts objects up to 1.5 MiB; the largest sets of CRDs have about four megabytes. */
+/** The size limit of a manifest. etcd accepts objects up to 1.5 MiB, and the largest CRD sets are about 4 MB. */
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
 export const TOO_LARGE: Remark = {
   message: 'is larger than 8 MiB, the limit for one manifest',
   hint: 'split it into several manifests, at the lines with ---',
 }
-/** A generated file may repeat one mistake in each of its objects. */
+/** Limits the number of warnings, because a generated file may repeat one mistake in every object. */
 const WARNINGS_MAX = 10
 
 export interface ManifestObject {
   readonly apiVersion: string
   readonly kind: string
-  /** Null if the manifest names none. */
+  /** The namespace, or null if the object specifies none. */
   readonly namespace: string | null
-  /** Empty if the manifest names none; a warning says so. */
+  /** The object's name. A missing name is an empty string, and causes a warning. */
   readonly name: string
 }
 
 export type ManifestReading =
   | {
       readonly kind: 'manifest'
-      /** In UTF-8 with plain line ends, as k3s and k0s need it. */
+      /** The manifest in UTF-8 with Unix line endings, as k3s and k0s require. */
       readonly text: string
-      /** The items of a `List` stand in its place. */
+      /** The manifest's objects, with each `List` expanded into its items. */
       readonly objects: readonly ManifestObject[]
       readonly warnings: readonly Remark[]
     }
   | ({ readonly kind: 'fault' } & Remark)
 
-/** @param source the file or address, with which every message begins */
+/** @param source the manifest's path or URL, which prefixes every message */
 export function readManifest(bytes: Uint8Array, source: string): ManifestReading {
   const named = ({ message, hint }: Remark): Remark => ({ message: `${source} ${message}`, hint })
   const refuse = (remark: Remark): ManifestReading => ({ kind: 'fault', ...named(remark) })
@@ -46,7 +46,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     return refuse({ message, hint })
   }
   const objects: ManifestObject[] = []
-  // With such a space as its indentation a key is valid YAML, but another key.
+  // A key indented with no-break spaces is valid YAML, but the spaces become part of the key.
   const warnings: Remark[] = [pasted(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
@@ -66,7 +66,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
   return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX).map(named) }
 }
 
-/** Kubernetes takes whatever has `items` for a list. Those of a `PodList` need not say that they are Pods. */
+/** Expands any object with `items`, as Kubernetes does. Items inherit their kind from a list such as `PodList`. */
 export function itemsOf(value: unknown): unknown[] {
   const [items, kind] = [at(value, 'items'), at(value, 'kind')]
   if (typeof kind !== 'string') return [value]
@@ -90,7 +90,7 @@ const noObject = (number: number, line: number): Remark => ({
   hint: 'a manifest holds Kubernetes’ objects, as for `kubectl apply -f`; a compose file or Helm’s values are none',
 })
 
-/** Flux has a Kustomization, too, which is an ordinary object of another group. */
+/** Detects a kustomize file. A Flux Kustomization does not match, because it belongs to another API group. */
 function isKustomization(value: unknown): boolean {
   const apiVersion = at(value, 'apiVersion')
   if (typeof apiVersion === 'string') return apiVersion.startsWith('kustomize.config.k8s.io/')
@@ -102,7 +102,7 @@ const KUSTOMIZATION: Remark = {
   hint: 'make a manifest of it: `kubectl kustomize DIRECTORY > app.yaml`',
 }
 
-/** Only asked about a file that has a fault: valid manifests have `{{` in their texts, too. */
+/** Detects web pages, archives and Helm templates. Use only on invalid files: valid manifests may contain `{{`. */
 function otherFile(text: string): Remark | null {
   const first = text.trimStart().slice(0, 64)
   const why = /^(<[!?h]|PK|\{\\rtf)/i.test(first) ? stray(first) : null
@@ -114,10 +114,10 @@ function otherFile(text: string): Remark | null {
   }
 }
 
-/** In the indentation, after a list's dash, or after a key's colon. */
+/** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
 const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm')
 
-/** What copying from a page brings along. muster changes no manifest, because its texts may mean these characters. */
+/** Reports code fences and Unicode spaces from copy and paste. They are not removed, as they may be intentional. */
 function pasted(text: string): Remark | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]

@@ -1,3 +1,4 @@
+/** Finds and parses the configuration files, and checks their top-level keys. */
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
@@ -23,7 +24,7 @@ const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 const FIRST =
   'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'
 
-/** @param hasToken in the environment: no file is required */
+/** @param hasToken whether the environment provides a token, in which case no file is required */
 export function readDocuments(
   named: readonly string[],
   variable: string | undefined,
@@ -36,7 +37,7 @@ export function readDocuments(
   const explicit = named.length > 0 ? named : fromVariable
   const before = faults.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  // A manifest beside the configuration may be larger than it.
+  // A manifest in the configuration directory has a higher size limit than a configuration file.
   const sources = places.flatMap(
     ({ file, isFound }) =>
       readConfigFile(file, isFound, faults, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
@@ -87,12 +88,12 @@ export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]
   return [{ file, line: null, key: 'muster', message, hint: `copy the block into ${first.file}` }]
 }
 
-/** Kubernetes objects that another of these files names, under `distribution.manifests`. */
+/** Whether the file is a Kubernetes manifest that another configuration file refers to. */
 const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boolean =>
   /^apiVersion:/m.test(text) &&
   all.some((other) => other.file !== file && other.text.includes(basename(file)))
 
-/** A manifest stays in /etc/muster after its entry was taken out, and must not keep muster from starting. */
+/** Detects a Kubernetes manifest, so that an unused manifest left in /etc/muster does not prevent startup. */
 const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
   mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, OURS)
 
@@ -113,7 +114,7 @@ function defaultSources(root: string): Place[] {
   return [...own.map((file) => ({ file, isFound: false })), ...cloud.map((file) => ({ file, isFound: true }))]
 }
 
-/** In muster's own files any other top-level key is a fault: the person meant something by it. */
+/** Rejects top-level keys other than `muster:`, except in a cloud-config, so that no setting is silently ignored. */
 export function checkTopKeys(document: ConfigDocument, faults: ConfigIssue[]): void {
   if (document.isCloudConfig) return
   const { almostHeader } = document

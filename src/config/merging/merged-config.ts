@@ -1,22 +1,23 @@
+/** Merges the `muster:` blocks of all files, and tracks where each key was set. */
 import { type ConfigIssue, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { bareToken } from '../reading/pasted-token.ts'
 import type { MusterBlock } from './muster-block.ts'
 import { type MusterKeys, overlay } from './schema.ts'
 
-/** These select the cluster: a leftover file could silently lead a machine to another. */
+/** Keys that must agree in all files. Otherwise a leftover file could make the machine join another cluster. */
 const SAME_EVERYWHERE = ['token', 'token_file', 'expect'] as const
 
 export interface MergedConfig {
   readonly values: MusterKeys
   place(key: string): ConfigLocation
-  /** Validly or not. */
+  /** Whether any file sets the key, even to an invalid value. */
   isNamed(key: string): boolean
-  /** Perhaps set, but invalid or unreadable, which has a fault already. */
+  /** Whether the key may be set but invalid, misspelled or unreadable. An error has then been reported already. */
   mayBeMeant(key: string): boolean
 }
 
-/** @param isPartial a file was unreadable, or has misplaced keys */
+/** @param isPartial whether any file was unreadable or had misplaced keys */
 export function mergeBlocks(
   blocks: readonly MusterBlock[],
   isPartial: boolean,

@@ -1,4 +1,4 @@
-/** Validates the `muster:` block of one file. Invalid values are left out, to find all faults at once. */
+/** Validates the `muster:` block of one file. Invalid values are dropped, so that one run finds all errors. */
 import type { z } from 'zod'
 import { type ConfigIssue, type ConfigLocation, KEYS_TOLD, keyText } from '../config-error.ts'
 import { inManual } from '../manual.ts'
@@ -9,7 +9,7 @@ import { type MusterKeys, musterKeys, musterSchema } from './schema.ts'
 export interface MusterBlock {
   readonly document: ConfigDocument
   readonly values: MusterKeys
-  /** Below `muster`; empty: the whole block. */
+  /** The paths of invalid keys under `muster:`. An empty string stands for the whole block. */
   readonly faulty: readonly string[]
   place(key: string): ConfigLocation
 }
@@ -48,7 +48,7 @@ export function readMusterBlock(document: ConfigDocument, faults: ConfigIssue[])
   let data = document.block('muster', faults)
   const faulty: string[] = faults.length > before ? [''] : []
   const schema = musterSchema()
-  // Each round removes an invalid key, so this ends.
+  // The loop terminates, because each iteration removes at least one invalid key.
   for (;;) {
     const result = schema.safeParse(data)
     if (result.success) return { document, values: result.data, faulty, place }
@@ -61,19 +61,19 @@ export function readMusterBlock(document: ConfigDocument, faults: ConfigIssue[])
   }
 }
 
-/** zod also complains about a string's length where it wants a list. */
+/** Filters out the redundant length error that zod adds when it gets a string instead of a list. */
 const isOfItsOwn = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
   issue.code !== 'too_big' ||
   !all.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
 
-/** One wrong item invalidates the list. */
+/** Returns the key paths to drop for an error. One invalid item invalidates its whole list. */
 function pathsOf(issue: z.core.$ZodIssue): string[][] {
   const item = issue.path.findIndex((part) => typeof part === 'number')
   const path = (item === -1 ? issue.path : issue.path.slice(0, item)).map(String)
   return issue.code === 'unrecognized_keys' && item === -1 ? issue.keys.map((key) => [...path, key]) : [path]
 }
 
-/** In one pass: thousands of keys may be wrong. */
+/** Removes the given key paths in a single pass, because thousands of keys may be invalid. */
 function without(data: unknown, paths: readonly (readonly string[])[]): unknown {
   if (typeof data !== 'object' || data === null || paths.some(({ length }) => length === 0)) return {}
   const below = Map.groupBy(paths, ([first = '']) => first)

@@ -34,7 +34,7 @@ function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
   return document === null ? null : (oldToken(document) ?? remoteConfig(document))
 }
 
-/** As Kairos called `p2p:` before version 2. */
+/** Reports a token under `kairos:`, which was the name of the `p2p:` block before Kairos 2. */
 export function oldToken(document: ConfigDocument): ConfigIssue | null {
   const block = document.block('kairos', [])
   if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
@@ -45,7 +45,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
   }
 }
 
-/** Kairos downloads more configuration. Its agent passes that on only if it started muster. */
+/** Reports a `config_url`. muster receives the downloaded configuration only if kairos-agent starts muster. */
 export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   const url = document.isCloudConfig ? document.block('config_url', []) : null
   if (typeof url !== 'string' || url === '') return null
@@ -56,7 +56,7 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   }
 }
 
-/** Another Kairos provider in the image would form another cluster with this. */
+/** Reports a block from which another Kairos provider in the image would form a second cluster. */
 export function forOtherProvider(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {

@@ -1,4 +1,4 @@
-/** The keys under `muster:`. All are optional here: files are merged first. */
+/** Defines the schema and defaults of `muster:`. Every key is optional here, because files are merged later. */
 import { isIP } from 'node:net'
 import { peerIdFromString } from '@libp2p/peer-id'
 import * as z from 'zod'
@@ -28,14 +28,14 @@ import {
 } from '../reading/values.ts'
 
 export const DEFAULTS = {
-  /** 1 server below 3 machines, 3 up to 6, then 5, as etcd recommends. */
+  /** `auto` means 1 server for up to 2 machines, 3 for up to 6, and otherwise 5, as etcd recommends. */
   servers: 'auto',
   admission: 'open',
-  /** Beyond, a full mesh of WireGuard peers costs more than it is worth. */
+  /** Above this number of nodes, a full WireGuard mesh becomes too expensive. */
   maxNodes: 1_000,
   vpn: {
     mode: 'wireguard',
-    /** Not usual for LANs, containers or Kubernetes; 65,534 machines. */
+    /** A range that LANs, container runtimes and Kubernetes rarely use. It has room for 65,534 machines. */
     cidr: '10.86.0.0/16',
     interface: MESH_INTERFACE,
     port: MESH_PORT,
@@ -45,33 +45,33 @@ export const DEFAULTS = {
     mdns: true,
     dht: true,
     peers: [],
-    /** No outside host is contacted unless a person names it. */
+    /** Discovery contacts no external host unless the user configures one. */
     rendezvous: [],
-    /** That of IPFS' DHT. */
+    /** The protocol ID of the IPFS DHT. */
     rendezvousProtocol: '/ipfs/kad/1.0.0',
   },
   role: 'auto',
   serverPreference: 'neutral',
   allowEphemeral: false,
-  /** More than boot times of equal machines differ, less than people's patience. */
+  /** The wait for more machines before bootstrap. It covers the spread in boot times of identical machines. */
   settleMs: 10_000,
-  /** With `expect: 1` a machine that misses the first one founds a second cluster. To meet takes so long. */
+  /** With `expect: 1`, wait for discovery to finish. A machine that missed the first would form a second cluster. */
   settleAloneMs: DISCOVERY_MS,
-  /** If only a public DHT knows the first machine: a lookup takes a minute. */
+  /** The wait with `expect: 1` and a rendezvous. It is longer, because a public DHT lookup takes a minute. */
   settleAfarMs: 3 * 60_000,
-  /** `::` is skipped without IPv6. */
+  /** `::` is skipped on machines without IPv6. */
   listen: ['0.0.0.0', '::'],
   state: '/var/lib/muster',
-  /** The only place that survives a system upgrade. */
+  /** On Kairos, only /usr/local survives an OS upgrade. */
   stateOnKairos: '/usr/local/muster',
   socket: '/run/muster.sock',
-  /** Next to the network's port 7946. */
+  /** The dashboard listens on the port after the peer-to-peer port 7946. */
   page: { port: 7947, listen: [] },
-  /** Only if the configuration has a section `remote`. */
+  /** The remote API listens only if the configuration has a `remote` section. */
   remote: { port: 7948, listen: ['0.0.0.0', '::'] },
 } as const
 
-/** sun_path, without its terminating zero. */
+/** The maximum length of a Unix socket path: the size of sun_path without its terminating NUL. */
 export const SOCKET_PATH_MAX = 107
 export const INTERFACE_PATTERN = /^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/
 
@@ -91,7 +91,7 @@ function isEd25519(value: string): boolean {
   try {
     return peerIdFromString(value).type === 'Ed25519'
   } catch {
-    // The library's message is about base encodings.
+    // The library's error is about base encodings, and would not help the user.
     return false
   }
 }
@@ -99,7 +99,7 @@ function isEd25519(value: string): boolean {
 const SERVER_TARGETS: readonly ServerTarget[] = ['auto', 1, 3, 5, 7]
 const VPN_MODES: readonly VpnMode[] = ['wireguard', 'none']
 
-/** On first use: it takes 10 ms, and most commands read no configuration. */
+/** The schema is built lazily, because building takes 10 ms and most commands read no configuration. */
 let made: ReturnType<typeof makeKeys> | undefined
 const keys = () => (made ??= makeKeys())
 
@@ -208,7 +208,7 @@ function makeKeys() {
 export const musterSchema = () => keys().schema
 export type MusterKeys = z.output<ReturnType<typeof musterSchema>>
 
-/** As paths below `muster`. */
+/** Lists all configuration keys as dotted paths under `muster:`. */
 export function musterKeys(): string[] {
   const { muster, sections } = keys()
   const keysOf = (names: readonly string[], under: string): string[] =>
@@ -219,7 +219,7 @@ export function musterKeys(): string[] {
   return keysOf(Object.keys(muster), '')
 }
 
-/** Sections by key, lists replaced. */
+/** Merges two configurations. Maps are merged by key, and lists are replaced. */
 export const overlay = (under: MusterKeys, over: MusterKeys): MusterKeys => merged(under, over) as MusterKeys
 
 function merged(under: object, over: object): object {

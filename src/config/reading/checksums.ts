@@ -1,10 +1,10 @@
-/** Reads a checksum: the hash, or a release's file of them, inline or as a path (`sha256sum-amd64.txt`). */
+/** Reads a checksum that is given as a hash, as lines of sha256sum output, or as the path of a checksum file. */
 import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 
 const LIST_BYTES_MAX = 65_536
-/** GitHub writes `sha256:…`. */
+/** Matches a SHA-256 hash, with the optional `sha256:` prefix that GitHub shows. */
 const HASH = /^(?:sha256:)?([0-9a-fA-F]{64})$/i
 const ALMOST = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
 const HINT = 'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'

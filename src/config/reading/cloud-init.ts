@@ -1,4 +1,4 @@
-/** Forms of cloud-init's user data that only cloud-init can read. muster reads the file as it is. */
+/** Detects user data that needs preprocessing by cloud-init, such as MIME messages and Jinja templates. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, locationText } from '../config-error.ts'
 import type { ConfigDocument } from './document.ts'
@@ -9,7 +9,7 @@ export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.te
 
 const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
 
-/** For a file that is no valid YAML. */
+/** Explains why a file is not valid YAML, if it is a MIME message or a Jinja template. */
 export function otherForm(text: string): Cause | null {
   if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
     return [
@@ -40,7 +40,7 @@ function placeholders(value: unknown, path: readonly string[]): (readonly string
   return Object.entries(value).flatMap(([key, inside]) => placeholders(inside, [...path, key]))
 }
 
-/** cloud-init writes files by `write_files`, and Kairos by `stages`. */
+/** Reports a muster configuration that is embedded in `write_files` (cloud-init) or `stages` (Kairos). */
 export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   const key = ['write_files', 'stages'].find((each) =>
     /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(each, []) ?? '')),

@@ -1,3 +1,4 @@
+/** Locates configuration files and reads them, checking their size, encoding and permissions. */
 import {
   closeSync,
   constants,
@@ -16,29 +17,29 @@ import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/clo
 import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
 import { stray } from './pasted-text.ts'
 
-/** A cloud-config may have scripts of some hundred kilobytes. */
+/** The size limit of a configuration file. A cloud-config may embed several hundred kilobytes of scripts. */
 const CONFIG_BYTES_MAX = 1_048_576
-/** The longest have about a thousand characters. */
+/** The size limit of a token file. The longest tokens have about a thousand characters. */
 export const TOKEN_BYTES_MAX = 16_384
 
-/** In order of file names; later ones win. */
+/** Files in this directory are read in name order, and later files override earlier files. */
 const OWN_DIRECTORY = 'etc/muster'
 /** cloud-init's copy of the user data, after it has unpacked, rendered and merged all parts. Only root can read it. */
 export const USER_DATA_COPY = 'var/lib/cloud/instance/cloud-config.txt'
-/** Docker makes them world-readable in the container, which has no other users. */
+/** Docker makes secrets here world-readable. That is harmless, because the container has no other users. */
 const CONTAINER_SECRETS = '/run/secrets/'
 
 export interface ConfigFile {
   readonly file: string
   readonly text: string
-  /** Other programs use the directory too: ignored without muster's keys. */
+  /** The file was found in a directory shared with other programs, so it is ignored unless it has muster's keys. */
   readonly isFound: boolean
   readonly isPublic: boolean
-  /** First line that is neither UTF-8 nor UTF-16. */
+  /** The number of the first line that is neither UTF-8 nor UTF-16, or null. */
   readonly brokenLine: number | null
 }
 
-/** In merge order. */
+/** Lists the files in the default configuration directories, in merge order. */
 export function defaultFiles(root: string): DefaultFiles {
   const inOwn = entriesOf(join(root, OWN_DIRECTORY)).filter((entry) => !entry.name.startsWith('.'))
   const path = ({ name }: Dirent): string => join(root, OWN_DIRECTORY, name)
@@ -56,14 +57,14 @@ export const besideFile = (file: string | null, named: string): string =>
 
 interface DefaultFiles {
   readonly own: readonly string[]
-  /** Not `.yaml`. */
+  /** The files in /etc/muster that have no YAML extension. */
   readonly others: readonly string[]
   readonly cloud: readonly string[]
 }
 
 const isYaml = (name: string): boolean => /\.ya?ml$/.test(name)
 
-/** As Kairos does: by name, skipping unreadable files. */
+/** Lists YAML files recursively as Kairos does: sorted by name, and skipping unreadable entries. */
 function walk(directory: string): string[] {
   return entriesOf(directory).flatMap((entry) => {
     const path = join(directory, entry.name)
@@ -83,18 +84,18 @@ function entriesOf(directory: string): Dirent[] {
 export const defaultPlaces = (root: string): string =>
   [OWN_DIRECTORY, ...CLOUD_DIRECTORIES].map((directory) => join(root, directory, '*.yaml')).join(', ')
 
-/** There /etc and /var/lib are lost at each boot. */
+/** Whether the system has the Kairos layout, in which /etc and /var/lib are reset at each boot. */
 export function isKairos(root: string): boolean {
   return existsSync(join(root, 'etc/kairos-release')) || existsSync(join(root, 'run/cos'))
 }
 
 const ABSENT = 'does not exist'
 
-/** Tokens and checksums are needed here. A machine's own file may be missing. */
+/** Whether the error is a missing file that only the target machine needs, unlike token and checksum files. */
 export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
 
-/** @param place where another file names this one */
+/** @param place the location in another file that refers to this file */
 export function readConfigFile(
   file: string,
   isFound: boolean,
@@ -153,7 +154,7 @@ export function notText(bytes: Uint8Array, line: number): readonly [message: str
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     return ['is compressed with gzip', 'unpack it: `gunzip < FILE > FILE.yaml`']
   const [message, hint] = otherEncoding(line)
-  // Text never contains zeros, in any encoding.
+  // NUL bytes indicate a binary file, so try to identify its format.
   const first = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
   return [message, stray(first) ?? hint]
 }
@@ -182,7 +183,7 @@ function unreadable(error: unknown): readonly [message: string, hint: string] {
   }
 }
 
-/** A private parent directory protects the file, too. */
+/** Whether other users can traverse all parent directories of the file. */
 function isReachable(file: string): boolean {
   if (file.startsWith(CONTAINER_SECRETS)) return false
   for (let directory = dirname(resolve(file)); ; directory = dirname(directory)) {

@@ -1,4 +1,4 @@
-/** One YAML file, with line numbers. */
+/** Parses one YAML configuration file, and maps its keys to line numbers. */
 import {
   type Document,
   isAlias,
@@ -16,16 +16,16 @@ import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.
 import { isTemplate, otherForm } from './cloud-init.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 
-/** cloud-init's, and Kairos' variants. Text may follow only in the first line. */
+/** Matches cloud-init's header and its Kairos variants. Trailing text is allowed only on the first line. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
-/** Not accepted by Kairos. */
+/** Matches a misspelled #cloud-config header, which Kairos does not accept. */
 const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
-/** As in Kairos: below comments or `## template: jinja`. */
+/** As in Kairos, the header may be within this many lines, after comments or `## template: jinja`. */
 const HEADER_LINES = 10
-/** Against alias bombs ("billion laughs"). Each machine of the largest cluster may use an anchor twice. */
+/** Limits alias expansion ("billion laughs"), but allows two aliases per machine in the largest cluster. */
 export const ALIASES_MAX = 10_000
 
-/** Other messages of the YAML library quote the file, which may contain secrets. */
+/** The YAML errors that are safe to show. Other error messages quote the file, which may contain secrets. */
 const QUOTABLE: ReadonlySet<string> = new Set([
   'BAD_INDENT',
   'BLOCK_AS_IMPLICIT_KEY',
@@ -58,13 +58,13 @@ export class ConfigDocument {
     this.#lines = lines
   }
 
-  /** Null, with a fault, if it cannot be read. */
+  /** Reads and parses a file. On failure, records an error and returns null. */
   static read(path: string, faults: ConfigIssue[]): ConfigDocument | null {
     const source = readConfigFile(path, false, faults)
     return source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   }
 
-  /** Null: does not concern muster or, with a fault, cannot be read. */
+  /** Returns null if the file is not meant for muster, or if it is invalid. An invalid file also adds an error. */
   static parse(source: ConfigFile, ours: readonly string[], faults: ConfigIssue[]): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
     if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
@@ -77,7 +77,7 @@ export class ConfigDocument {
     const lines = new LineCounter()
     let document: Document
     try {
-      // `block` looks for duplicate keys, only in our part.
+      // `block()` checks for duplicate keys, but only in the blocks that muster reads.
       document = parseDocument(text, {
         lineCounter: lines,
         prettyErrors: false,
@@ -119,7 +119,7 @@ export class ConfigDocument {
     return keysOf(this.#document.contents)
   }
 
-  /** Duplicate keys are a fault: programs differ in which one counts. */
+  /** Returns a top-level key's value. Duplicate keys are an error, because parsers disagree on which one wins. */
   block(key: string, faults: ConfigIssue[]): unknown {
     const node = this.#nodeAt([key])
     if (node === undefined) return undefined
@@ -139,7 +139,7 @@ export class ConfigDocument {
     }
   }
 
-  /** As `block`, with numbers and booleans as the text that was written. */
+  /** Like `block()`, but returns numbers and booleans as their source text. */
   texts(key: string, faults: ConfigIssue[]): unknown {
     if (this.block(key, faults) === undefined) return undefined
     const copy = this.#document.clone()
@@ -162,7 +162,7 @@ export class ConfigDocument {
   }
 }
 
-/** Or of the nearest written parent. */
+/** Returns the line number of a key path, or of its nearest ancestor that exists in the file. */
 export function lineAt(document: Document, lines: LineCounter, path: readonly PropertyKey[]): number | null {
   let node: unknown = document.contents
   let offset: number | undefined
@@ -184,10 +184,10 @@ export function lineAt(document: Document, lines: LineCounter, path: readonly Pr
 export const ODD_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
 export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 
-/** What web pages, Mac keyboards and chat programs insert. Every character keeps its position. */
+/** Replaces Unicode spaces and removes code fences, which come from copy and paste. Line numbers are preserved. */
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
-/** Empty, or none of our keys in a cloud-config: Kairos reads only the first document. */
+/** Whether extra YAML documents are empty or (in a cloud-config) irrelevant. Kairos reads only the first document. */
 const saysNothing = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
   (ours !== null && !mentions(documents, ours))
@@ -196,7 +196,7 @@ export const hasHeader = (text: string): boolean =>
   CLOUD_HEADER.test(text) ||
   text.split('\n', HEADER_LINES).some((line) => /^#(cloud|kairos|node)-config$/.test(line.trimEnd()))
 
-/** Also works for other programs' files that are no YAML. */
+/** Whether the text has any of these top-level keys. This also works on files that are not valid YAML. */
 export function mentions(text: string, keys: readonly string[]): boolean {
   return text.split('\n').some((line) => {
     const name = /^["']?([A-Za-z0-9_-]+)["']?[ \t]*:/.exec(line)?.[1]
@@ -204,7 +204,7 @@ export function mentions(text: string, keys: readonly string[]): boolean {
   })
 }
 
-/** `UMASK: 0022` must not become 22. */
+/** The maps whose values keep their source text, so that `UMASK: 0022` does not become 22. */
 const TEXT_MAPS: ReadonlySet<string> = new Set(['env', 'labels'])
 
 export function keepTexts(node: Node): void {

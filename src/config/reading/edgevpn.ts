@@ -1,13 +1,13 @@
-/** Tokens of EdgeVPN, which Kairos uses: base64 of YAML. muster derives its own secret from them. */
+/** Parses the EdgeVPN tokens that Kairos uses (base64-encoded YAML). muster derives its own secret from them. */
 import { parse } from 'yaml'
 import * as z from 'zod'
 
-/** Usually some hundred, but people edit tokens. */
+/** The maximum token length. Generated tokens have a few hundred characters, but users edit them. */
 const TEXT_MAX = 8_192
-/** EdgeVPN generates five texts of 43 characters. Fewer than this in total can be guessed. */
+/** A token with fewer secret characters than this is guessable. EdgeVPN generates five strings of 43 characters. */
 const MATERIAL_MIN = 22
 
-/** In config/kairos.yaml and Kairos' documentation. */
+/** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */
 const KNOWN_TO_ALL = ['anExampleThatEveryoneKnows', 'kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ']
 
 const otpSchema = z.looseObject({ key: z.coerce.string().optional() }).nullish()
@@ -19,15 +19,15 @@ const tokenSchema = z.looseObject({
   max_message_size: z.unknown().optional(),
 })
 
-/** In the generator's order. Tokens written by hand may lack `otp`. */
+/** The fields of a token, in the order in which EdgeVPN generates them. Handwritten tokens may lack `otp`. */
 const PARTS = ['otp', 'room', 'rendezvous', 'mdns', 'max_message_size'] as const
 
 export interface EdgevpnToken {
-  /** Secret, in a fixed order. */
+  /** The token's secret strings, in a fixed order. */
   readonly material: readonly string[]
-  /** Short, or published. */
+  /** Whether the secret is too short or comes from a published example. */
   readonly isWeak: boolean
-  /** EdgeVPN always generates them: the token was cut off. */
+  /** The fields that EdgeVPN always generates but this token lacks, which means that it was truncated. */
   readonly missing: readonly string[]
 }
 
@@ -37,7 +37,7 @@ export function readEdgevpnToken(text: string): EdgevpnToken | null {
   if (parts === null) return null
   const { otp, room, rendezvous, mdns } = parts
   const material = [otp?.dht?.key, otp?.crypto?.key, room, rendezvous, mdns].map((part) => part ?? '')
-  // EdgeVPN needs one of the two.
+  // EdgeVPN requires a DHT key or a rendezvous string.
   if (material[0] === '' && rendezvous === undefined) return null
   const all = material.join('')
   return {
@@ -62,7 +62,7 @@ function decode(text: string): z.output<typeof tokenSchema> | null {
   }
 }
 
-/** muster's networks are DNS labels. */
+/** Converts a Kairos network ID to a muster network name, which must be a DNS label. */
 export function networkLabel(id: string): string {
   const label = id
     .toLowerCase()

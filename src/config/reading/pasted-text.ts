@@ -1,19 +1,20 @@
-/** Secrets are often kept below a comment. */
+/** Extracts values from pasted text, and explains common copy-and-paste mistakes. */
+/** Removes blank lines and `#` comments, which users often keep in a file with a secret. */
 export const withoutComments = (text: string): string =>
   text
     .split('\n')
     .filter((line) => !/^\s*(#|$)/.test(line))
     .join('\n')
 
-/** `NAME=`, `export NAME=`, `name: `, and quotes. Base64 may end with = too. */
+/** Matches `NAME=`, `export NAME=`, `name: ` and quotes around a value, but not base64 padding. */
 const AROUND = /^(?:(?:export\s+)?[A-Za-z_][\w.-]{0,39}\s*[=:]\s*(?=["'`]?[A-Za-z0-9]))?["'`]?|["'`]?[;,]?$/g
 
 export const bareValue = (line: string): string => line.trim().replace(AROUND, '')
 
-/** Lines such as `WEBHOOK_KEY=…` from environment files. */
+/** Matches a secret's assignment in an environment file, such as `WEBHOOK_KEY=…`. */
 const VARIABLE = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKEN)[A-Z0-9_]*=/
 
-/** Null if there are several lines. */
+/** Extracts the secret from a file's text. Returns null if the text has several lines besides comments. */
 export function secretOf(text: string): string | null {
   // Passwords may begin with #.
   const lines = (withoutComments(text) || text.trim()).split('\n')
@@ -22,7 +23,7 @@ export function secretOf(text: string): string | null {
   return VARIABLE.test(line.trim()) ? bareValue(line) : line.trim()
 }
 
-/** Characters that look like others, or like nothing. */
+/** Unicode characters that are invisible or easily mistaken for ASCII characters. */
 const LOOKALIKES: readonly (readonly [characters: RegExp, is: string, looks: string])[] = [
   [/[\u00AD\u200B-\u200F\u2060\uFEFF]/, 'an invisible character', 'a space or nothing'],
   [/[\u2018-\u201F\u00AB\u00BB\u2032\u2033]/, 'a typographic quotation mark', 'a plain one'],

@@ -1,4 +1,4 @@
-/** Finds the network token in pasted text: with quotes, NAME=, a prompt or JSON around it, or wrapped. */
+/** Extracts the network token from pasted text, despite line wrapping, quotes, `NAME=`, prompts or JSON. */
 import { parseToken, TokenError } from '../../core/base/token.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 import { bareValue } from './pasted-text.ts'
@@ -6,7 +6,7 @@ import { bareValue } from './pasted-text.ts'
 const GAPS = /[\s\u00A0\u00AD\u200B-\u200F\u2028\u2029\u2060\uFEFF]+/g
 const OWN = /muster1[1-9A-HJ-NP-Za-km-z]+/g
 const BASE64 = /^[A-Za-z0-9+/_-]+={0,2}$/
-/** `otp` in base64: every EdgeVPN token begins so. */
+/** The prefix of every EdgeVPN token, which is `otp` in base64. */
 const EDGEVPN = 'b3Rw'
 const TEXT_MAX = 16_384
 const LINES_MAX = 64
@@ -24,7 +24,7 @@ export function bareToken(text: string): string {
   return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : found
 }
 
-/** What 3613af61 found. */
+/** Extracts the token without decoding quoted-printable text, as release 3613af61 did. */
 export function tokenAsWritten(text: string): string {
   if (text.length > TEXT_MAX) return text
   const own = [
@@ -47,7 +47,7 @@ function isOwn(text: string): boolean {
   }
 }
 
-/** Prefers one with all parts. */
+/** Finds an EdgeVPN token in the text, preferring a candidate that is not truncated. */
 function edgevpnToken(text: string): string | null {
   const lines = text.split('\n').map(bareValue)
   const runs: string[] = []
@@ -66,10 +66,10 @@ function edgevpnToken(text: string): string | null {
   return (found.find(({ isWhole }) => isWhole) ?? found.at(-1))?.text ?? null
 }
 
-/** With marks around it: `> b3Rw…` in a mail, `b3Rw… \` in a shell. */
+/** Matches one line of a wrapped token with surrounding punctuation, such as an email's `>` or a shell's `\`. */
 const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
 
-/** From `start` to the end of its line, then with each further line. */
+/** Returns candidates for a wrapped token: the text from `start` to the line's end, extended one line at a time. */
 function joined(text: string, start: string): string[] {
   const at = text.indexOf(start)
   if (at === -1) return []

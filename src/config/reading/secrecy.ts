@@ -1,28 +1,28 @@
-/** Recognises what may be secret, for messages and the plan. */
+/** Detects and redacts possible secrets in messages and cluster settings. */
 import { isDeepStrictEqual } from 'node:util'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 
-/** Tokens and keys are longer. */
+/** The longest string that a message may quote. Tokens and keys are longer than this. */
 const SHOWN_MAX = 32
 
-/** Errs on the side of secrecy. */
+/** Whether a string might be a secret. False positives are preferred to leaks. */
 export const mayBeSecret = (text: string): boolean => text.length > SHOWN_MAX || text.includes('muster1')
 
-/** Even a good part of one. */
+/** Whether the text contains a network token, or a substantial part of one. */
 export const holdsToken = (text: string): boolean =>
   /muster1[1-9A-HJ-NP-Za-km-z]{24}/.test(text) || readEdgevpnToken(text.trim()) !== null
 
 const HIDDEN = '[secret]'
-/** `--etcd-s3-secret-key`, `AWS_SECRET_ACCESS_KEY`, `DB_PASSWORD`, `--vpn-auth`. */
+/** Matches names of secrets, such as `--etcd-s3-secret-key`, `DB_PASSWORD` or `--vpn-auth`. */
 const SECRET_NAME =
   /(^|[-_.])(secret|password|passwd|passphrase|token|credentials?|auth|(access|api|private|secret)[-_]?key)($|[-_.])/i
-/** They refer to a file, or to a method. */
+/** Matches names that refer to a file or an option instead of the secret itself, such as `--token-file`. */
 const HARMLESS_NAME = /(file|path|dir|mode|ttl|url|encryption|provider)$/i
 
 const isSecretName = (name: string): boolean => SECRET_NAME.test(name) && !HARMLESS_NAME.test(name)
 
-/** `http://user:[secret]@proxy`. */
+/** Redacts passwords in URLs, as in `http://user:[secret]@proxy`. */
 export const withoutPasswords = (text: string): string =>
   text.replace(/(:\/\/[^\s/@:]*:)[^\s/@]+@/g, `$1${HIDDEN}@`)
 

@@ -2,7 +2,7 @@
 const WORD = /\s*((?:[^\s"'\\]|\\[\s\S]|"(?:[^"\\]|\\[\s\S])*"|'[^']*')+)\s*/y
 const QUOTED = /\\([\s\S])|"((?:[^"\\]|\\[\s\S])*)"|'([^']*)'/g
 
-/** Null: a quote is not closed. */
+/** Returns the unquoted words, or null if a quote is not closed. */
 export function splitShellWords(text: string): string[] | null {
   const words: string[] = []
   const trimmed = text.trim()
@@ -22,6 +22,6 @@ const unquoted = (word: string): string =>
       escaped ?? double?.replace(/\\([\s\S])/g, '$1') ?? single ?? '',
   )
 
-/** Around the value or the whole argument. */
+/** Removes the quotes around a whole argument, or around the value in `--flag="value"`. */
 export const withoutQuotes = (argument: string): string =>
   argument.replace(/^(--?[A-Za-z][A-Za-z0-9-]*=)?(["'])([^"']*)\2$/, '$1$3')

@@ -1,15 +1,16 @@
+/** Suggests the intended key for a misspelled or misplaced configuration key. */
 import { closest, distance } from 'fastest-levenshtein'
 
 const HOST_NAME = 'muster uses the machine’s host name: leave this out'
 const IN_TOKEN = 'the token contains the name of the network: leave this out'
-/** People expect these below `muster:`. */
+/** Hints for keys that users expect under `muster:` but that do not exist. */
 const ELSEWHERE: ReadonlyMap<string, string> = new Map([
   ...['name', 'hostname', 'node_name'].map((key) => [key, HOST_NAME] as const),
   ...['network', 'network_id', 'cluster'].map((key) => [key, IN_TOKEN] as const),
   ...['k3s', 'k0s', 'etcd', 'kubernetes'].map((key) => [key, 'did you mean muster.distribution?'] as const),
 ])
 
-/** @param block what the known keys are below; may be empty */
+/** Returns a hint for an unknown key. @param block the parent key of the known keys, or an empty string */
 export function suggestion(path: readonly string[], known: readonly string[], block: string): string {
   const name = path.at(-1) ?? ''
   const hint = block === 'muster' && path.length === 1 ? ELSEWHERE.get(name) : undefined
@@ -18,7 +19,7 @@ export function suggestion(path: readonly string[], known: readonly string[], bl
   const prefix = path.length > 1 ? `${path.slice(0, -1).join('.')}.` : ''
   const elsewhere = known.find((key) => key.split('.').at(-1) === name)
   if (elsewhere !== undefined) return meant(elsewhere)
-  // Whole sections may be a level too high or low, as `p2p.ha` in Kairos' own example.
+  // A whole section may be nested at the wrong level, like `p2p.ha` in the Kairos example.
   const within = known.find((key) => key.split('.').slice(0, -1).includes(name))
   if (within !== undefined) {
     const steps = within.split('.')

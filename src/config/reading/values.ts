@@ -1,4 +1,4 @@
-/** Types of values for the schema, with messages for people. */
+/** Defines the value types of the configuration schema, with readable error messages. */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
 import { durationMs } from '../../core/base/duration.ts'
@@ -18,7 +18,7 @@ const withoutTokens = (string: z.ZodString, what: string) =>
   string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: TOKEN_ASTRAY, abort: true })
 export const text = (what: string) => withoutTokens(z.string(wants(what)), what)
 
-/** Accepts quoted numbers, and YAML 1.1's booleans such as `yes`. */
+/** Converts a quoted integer to a number, and leaves other values unchanged. */
 export const numberOf = (value: unknown): unknown =>
   typeof value === 'string' && /^\s*\d{1,15}\s*$/.test(value) ? Number(value) : value
 const YAML_1_1 = new Map([
@@ -35,7 +35,7 @@ export const whole = (min: number, max: number) => {
   const error = wants(`a whole number from ${min} to ${max}`)
   return z.preprocess(numberOf, z.int(error).min(min, error).max(max, error))
 }
-/** People also write `Approve`. */
+/** A case-insensitive enum, so that `Approve` is accepted for `approve`. */
 export const oneOf = <const T extends string | number>(choices: readonly T[], what: string) =>
   z.preprocess(wordOf, z.literal(choices, wants(what)))
 export const checked = (what: string, errorOf: (value: string) => string | null) =>
@@ -50,7 +50,7 @@ export const absolutePath = checked('a path', (path) =>
 const isNoMap = (issue: { readonly code?: string; readonly input?: unknown }): string | undefined =>
   issue.code === 'invalid_type' ? `must be a map of settings, not ${shown(issue.input)}` : undefined
 
-/** An empty section, with everything commented out, is no mistake. */
+/** A map of optional keys. An empty section is valid, because all of its keys may be commented out. */
 export const section = <S extends z.ZodRawShape>(shape: S) =>
   z.preprocess((value) => value ?? {}, z.strictObject(shape, { error: isNoMap }).partial())
 
@@ -64,7 +64,7 @@ export const item = <S extends z.ZodRawShape>(shape: S) =>
     })
     .partial()
 
-/** Numbers and booleans are taken as written. */
+/** A map of strings. Numbers and booleans are converted to strings. */
 export const texts = (what: string, nameError: (name: string) => string | null) =>
   z
     .record(
@@ -94,10 +94,10 @@ export function duration(maxMs: number, longest: string, zero?: string) {
 
 const RATE = /^(\d{1,6})([kMG])B\/s$/
 const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
-/** At a lower rate an image takes weeks, and each frame blocks all behind it. */
+/** The lowest rate limit in bytes per second. Below it, an image takes weeks and each frame stalls the connection. */
 const RATE_LEAST = 64_000
 
-/** Bytes per second. */
+/** Parses a rate such as `10MB/s` into bytes per second. */
 export const rate = checked('a rate such as 10MB/s', (value) =>
   bytesPerSecond(value) < RATE_LEAST
     ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${shown(value)}`

@@ -1,4 +1,4 @@
-/** The script with which cloud-init installs muster's Debian package at a machine's first boot. */
+/** Generates the script that cloud-init runs at first boot to install muster's Debian package. */
 import { shellQuoted } from '../../core/base/shell-quoted.ts'
 
 export interface PackageSource {

@@ -90,7 +90,7 @@ function mergeErrors(input: ConfigDocument): ConfigIssue[] {
   return errors
 }
 
-/** The machines get only the user data, and no file that lies beside it. */
+/** Rejects references to local files, because the machines receive only the user data. */
 function localFileErrors(input: ConfigDocument): ConfigIssue[] {
   return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(({ at, file }) => {
     const hint = localFileHint(at.at(-1), file)

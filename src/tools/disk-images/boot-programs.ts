@@ -1,6 +1,6 @@
 /**
- * What starts a system's kernel, taken from the system itself. A distribution's shim trusts only that distribution's GRUB
- * and kernels, and the computer that makes the disk may have another processor.
+ * Extracts shim and GRUB from an OS image. They come from the image because a distribution's shim trusts only its own
+ * GRUB and kernels, and because the build host may have a different CPU architecture.
  */
 import { existsSync } from 'node:fs'
 import { mkdtemp, readFile } from 'node:fs/promises'
@@ -10,7 +10,7 @@ import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 import { DiskError } from './errors.ts'
 import { GRUB_MODULES, needTools } from './tools.ts'
 
-/** By Node's names. `uefi` is GRUB's platform, and `suffix` ends the names of UEFI's programs. */
+/** Boot details by Node.js architecture name. `uefi` is the GRUB platform, and `suffix` ends EFI file names. */
 export const ARCHITECTURES = {
   x64: { uefi: 'x86_64-efi', suffix: 'x64', hasBios: true },
   arm64: { uefi: 'arm64-efi', suffix: 'aa64', hasBios: false },
@@ -20,15 +20,15 @@ export const BIOS = 'i386-pc'
 
 export interface BootPrograms {
   readonly arch: Architecture
-  /** Null: machines need Secure Boot off. */
+  /** The signed shim and GRUB. If null, machines must have Secure Boot disabled. */
   readonly signed: SignedPrograms | null
-  /** Folders of GRUB's modules that came out of the system, by platform. This computer has the others. */
+  /** The GRUB module directories extracted from the image, by platform. Other platforms use the host's modules. */
   readonly modules: ReadonlyMap<string, string>
 }
 
 export interface SignedPrograms {
   readonly shim: Buffer
-  /** shim does not go on without it on a machine whose former system left a request to enrol a key. */
+  /** MokManager, without which shim stops if a previous OS left a pending key enrolment request. */
   readonly mokManager: Buffer | null
   readonly grub: Buffer
   readonly networkGrub: Buffer
@@ -38,9 +38,9 @@ export const NEEDS_SECURE_BOOT_OFF =
   'this system lacks a signed shim, GRUB or kernel: switch Secure Boot off in each machine’s firmware. Systems of `muster image build` boot with it on'
 
 /**
- * @param system image of a root file system
- * @param work where copies stay for as long as the result is used
- * @throws DiskError if neither the system nor this computer has GRUB for its machines
+ * @param system the path of a root file system image
+ * @param work a directory for extracted files, which must exist for as long as the result is used
+ * @throws DiskError if neither the image nor the build host has GRUB for the target architecture
  */
 export async function bootProgramsOf(system: string, work: string): Promise<BootPrograms> {
   const found = await findInode(system, '/boot/vmlinuz')
@@ -58,7 +58,7 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   const modules = new Map<string, string>()
   for (const platform of platforms) {
     const folder = join(GRUB_MODULES, platform)
-    // This computer's own modules come first, because they are of the same release as its grub-mkimage.
+    // Prefer the build host's modules, because they match the version of its grub-mkimage.
     if (existsSync(join(folder, 'normal.mod')) || (await findInode(system, `${folder}/normal.mod`)) === null)
       continue
     await debugfs(system, `rdump "${folder}" "${copies}"`)
@@ -68,7 +68,7 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   return { arch, modules, signed: hasSignature(kernel) ? await signedPrograms(system, arch, copies) : null }
 }
 
-/** Where Debian and Ubuntu have them. */
+/** Reads the signed shim and GRUB from the paths that Debian and Ubuntu use. */
 async function signedPrograms(
   system: string,
   arch: Architecture,
@@ -88,7 +88,7 @@ async function signedPrograms(
   return { shim, mokManager, grub, networkGrub }
 }
 
-/** @returns null if the system has no such file */
+/** Reads a file from a file system image. Returns null if the file does not exist. */
 export async function readOut(system: string, path: string, work: string): Promise<Buffer | null> {
   const found = await findInode(system, path)
   if (found?.type !== 'regular') return null
@@ -100,7 +100,7 @@ export async function readOut(system: string, path: string, work: string): Promi
   throw new DiskError('MUSTER_E_DISK_SPACE', `${path} cannot be copied to ${work}`, 'make room there')
 }
 
-/** From the PE header to the size of the certificate table, in a 64-bit program (Microsoft: PE format). */
+/** The offset of the certificate table's size from the PE header of a 64-bit executable (Microsoft PE format). */
 const CERTIFICATES_SIZE_AT = 24 + 112 + 4 * 8 + 4
 
 /** Whether a UEFI program is signed. Only the machine's firmware knows whether it trusts the signer. */

@@ -1,4 +1,4 @@
-/** Errors of `muster image`. */
+/** Defines the errors that `muster image` reports. */
 import { HintedError } from '../../core/base/hinted-error.ts'
 
 export type DiskErrorCode =

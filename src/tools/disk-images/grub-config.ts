@@ -1,4 +1,4 @@
-/** config/grub.cfg; in the bundle, its text replaces this file (scripts/bundle.ts). */
+/** Exports the text of config/grub.cfg. scripts/bundle.ts inlines the text when it builds the bundle. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 

@@ -1,31 +1,31 @@
-/** Installs GRUB on a disk image: the signed one behind its shim where the system has them, else one made here. */
+/** Installs GRUB on a disk image: the OS image's signed shim and GRUB if available, or else an unsigned build. */
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ARCHITECTURES, type Architecture, BIOS, type BootPrograms } from './boot-programs.ts'
 import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
-/** Debian's signed GRUB has these too, and can load no others. */
+/** The GRUB modules to embed. Debian's signed GRUB also has these modules, and cannot load additional modules. */
 const MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
-/** Not for UEFI, whose own console includes the serial port: every line would come twice. */
+/** Enables the serial console for BIOS only. The UEFI console already includes it, so lines would appear twice. */
 const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
 export interface Grub {
-  /** Its first commands, which lead to its configuration. Upgrades can change all else. */
+  /** The early GRUB commands that load the main configuration. Upgrades can change everything else. */
   readonly early: string
-  /** Besides the usual ones. */
+  /** Additional GRUB modules to embed, separated by spaces. */
   readonly modules: string
 }
 
 export interface GrubLocations {
   /** First sector of the BIOS boot partition. */
   readonly core: number
-  /** In bytes. */
+  /** The EFI system partition, with its offset and size in bytes. */
   readonly efi: { readonly at: number; readonly size: number; readonly label: string }
 }
 
-/** UEFI boots this file in EFI/BOOT of a disk that it does not know (section 3.5.1.1). */
+/** Returns the name of the fallback boot loader in EFI/BOOT (UEFI specification, section 3.5.1.1). */
 export const uefiFileOf = (arch: Architecture): string =>
   `BOOT${ARCHITECTURES[arch].suffix.toUpperCase()}.EFI`
 
@@ -54,18 +54,18 @@ async function layUefiFiles(folder: string, programs: BootPrograms, grub: Grub):
   const boot = join(folder, 'BOOT')
   await mkdir(boot, { recursive: true })
   if (signed === null) return makeGrub(join(boot, uefiFileOf(arch)), uefi, programs, grub)
-  // shim looks for the other two beside itself, by these names.
+  // shim looks for GRUB and MokManager in its own directory, under these names.
   await writeFile(join(boot, uefiFileOf(arch)), signed.shim)
   await writeFile(join(boot, `grub${suffix}.efi`), signed.grub)
   if (signed.mokManager !== null) await writeFile(join(boot, `mm${suffix}.efi`), signed.mokManager)
-  // A signed GRUB has its distribution's folder built in. If that is missing, it first searches all drives for the
-  // distribution's installer, and would boot one.
+  // A signed GRUB reads its configuration from a built-in vendor directory. If that directory is missing, GRUB searches
+  // all drives for the distribution's installer, and would boot it.
   const vendor = /\0\/EFI\/([\w-]+)\0/.exec(signed.grub.toString('latin1'))?.[1] ?? 'BOOT'
   await mkdir(join(folder, vendor), { recursive: true })
   await writeFile(join(folder, vendor, 'grub.cfg'), grub.early)
 }
 
-/** Makes a GRUB that is not signed. @param format a platform, or `i386-pc-pxe` */
+/** Builds an unsigned GRUB image. @param format a GRUB platform, or `i386-pc-pxe` */
 export async function makeGrub(
   path: string,
   format: string,
@@ -98,8 +98,8 @@ const modulesFor = (platform: string, { modules }: BootPrograms): string =>
   modules.get(platform) ?? join(GRUB_MODULES, platform)
 
 /**
- * Does the work of grub-bios-setup, which wants root and a device: boot.img goes into the first sector,
- * core.img into its partition, and each names the next sector to load (grub: include/grub/i386/pc/boot.h).
+ * Replaces grub-bios-setup, which needs root and a block device. Writes boot.img to the first sector and core.img to
+ * its partition, and patches each with the next sector to load (GRUB: include/grub/i386/pc/boot.h).
  */
 async function installForBios(disk: string, modules: string, core: string, sector: number): Promise<void> {
   const first = readFileSync(join(modules, 'boot.img'))
@@ -116,11 +116,9 @@ async function installForBios(disk: string, modules: string, core: string, secto
   }
 }
 const KERNEL_SECTOR_AT = 0x5c
-/**
- * This jump trusts the BIOS to name the boot disk, and some do not. Without it GRUB uses the first hard disk.
- */
+/** The offset of a jump in boot.img. Removing it makes GRUB use the first disk if the BIOS reports a wrong drive. */
 const DRIVE_CHECK_AT = 0x66
 const NO_OPERATIONS = 0x9090
 const BLOCK_LIST_AT = 0x1f4
-/** The partition table follows. */
+/** The size of the boot code in the MBR, which ends before the partition table. */
 const BOOT_CODE_BYTES = 0x1b8

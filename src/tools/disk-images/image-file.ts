@@ -1,6 +1,6 @@
 /**
- * The operating system in a file of this computer, as a stream. Of a disk image that is only the system in its
- * first slot: the token and the rest of the cloud-config lie in another partition, and are not read.
+ * Streams an OS image from a local file. For a disk image, only the active slot is read. The token and the rest of the
+ * cloud-config are on another partition, and are not read.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -25,11 +25,11 @@ export interface ImageFile {
   readonly name: string
   readonly form: UploadRequest['form']
   readonly isInDisk: boolean
-  /** Starts at the beginning each time. */
+  /** Streams the image. Each call starts from the beginning. */
   read(): AsyncIterable<Uint8Array>
 }
 
-/** On the partition COS_OEM: the disk's system applies the cloud-config that an upgrade carries. */
+/** A marker file on COS_OEM, which shows that the disk's OS supports `muster upgrade --with-config`. */
 export const CARRIES_MARK = '.carries-config'
 export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)
@@ -59,7 +59,7 @@ export async function openImageFile(name: string): Promise<ImageFile> {
   }
 }
 
-/** For a file that may be packed with gzip or Zstandard. */
+/** Returns a reader for a file, which decompresses gzip or Zstandard if necessary. */
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
   const outer = await imageFormAt(path)
   const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
@@ -79,7 +79,7 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
 }
 
 async function systemInDisk(path: string): Promise<ImageFile['read']> {
-  // Only root has these in its PATH.
+  // Usually only root has the sbin directories in PATH.
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
   for (const program of ['sfdisk', 'debugfs'])
     if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
@@ -103,7 +103,7 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     } finally {
       debugfs.kill()
     }
-    // debugfs exits with 0 also then.
+    // debugfs exits with 0 even if its output is incomplete.
     if (bytes !== system.size) throw new Error(`its system ends after ${bytes} of ${system.size} bytes`)
   }
 }
@@ -135,7 +135,7 @@ export async function measure({ name, read }: ImageFile): Promise<Pick<UploadReq
   return { sha256: sum.digest('hex'), size }
 }
 
-/** All pieces but the last have `size` bytes. @param from how many bytes to skip */
+/** Splits a stream into chunks of `size` bytes. The last may be shorter. @param from how many bytes to skip */
 export async function* piecesOf(
   bytes: AsyncIterable<Uint8Array>,
   size: number,

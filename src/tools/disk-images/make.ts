@@ -1,4 +1,4 @@
-/** `muster image make`: a disk image that all machines boot, from a container image and a cloud-config. */
+/** Implements `muster image make`, which builds a bootable disk image from a container image and a cloud-config. */
 
 import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -29,27 +29,27 @@ import { refuseUnfitSystem, type SystemRequirements } from './system-requirement
 import { type Lack, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
-/** Later systems tend to be larger. */
+/** The default slot size relative to the OS image, because later versions tend to be larger. */
 const GROWTH = 1.5
-/** For ext4, and GRUB's and muster's files. */
+/** Extra partition space for ext4 metadata and for the files of GRUB and muster. */
 const OVERHEAD = { factor: 1.03, mebibytes: 48 }
 const OEM_MIB = 64
-/** Grows to the end of the machine's disk. */
+/** The initial size of the data partition, which grows to fill the machine's disk at boot. */
 const PERSISTENT_MIB = 256
 
 export interface MakeDiskOptions {
   readonly output: string
-  /** An earlier disk image at `output` gives way once the new one is whole. */
+  /** Whether to replace an existing disk image at `output` once the new image is complete. */
   readonly replaces: boolean
-  /** In Node's names. Null: the system's own, and this computer's where a container image may have several. */
+  /** The Node.js name of the target architecture. If null, it is detected, or is the host's for a container image. */
   readonly arch: string | null
   readonly cloudConfig: string
-  /** Further files beside the cloud-config, by their paths below /oem. */
+  /** Additional files to store with the cloud-config, by path relative to /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
   readonly wanted: SystemRequirements
-  /** Throws if a file of `wanted` has a content that machines would refuse. */
+  /** Throws if a required file in the OS image has content that the machines would reject. */
   checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
-  /** For each operating system; null: 1.5 times this one. */
+  /** The size of each OS slot, or null for 1.5 times the size of the OS image. */
   readonly slotBytes: number | null
   readonly registries: ReadonlyMap<string, RegistrySettings>
   readonly env: Readonly<Record<string, string | undefined>>
@@ -85,7 +85,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const programs = await bootProgramsOf(image.path, work)
     if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
-    // For the recovery copy and the disk with both; and for a copy of somebody else's image.
+    // Space is needed for the recovery copy and both slots on the disk. A user-supplied image needs one more copy.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
@@ -167,7 +167,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
   const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
   const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
-  // State holds the running, the previous and the next system during an upgrade, and recovery briefly two.
+  // During an upgrade, the state partition holds the running, previous and next images. Recovery briefly holds two.
   return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
@@ -189,7 +189,7 @@ async function fill(
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
-  // Both came with the same release.
+  // This script was added in the same release as --with-config, so its presence shows that the image supports it.
   if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null)
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
@@ -199,7 +199,7 @@ async function fill(
   }
 }
 
-/** Hints about images end with a remark about slots, which do not exist here yet. */
+/** Converts a SlotError to a DiskError, and removes the hint's mention of slots, which do not exist yet. */
 function withoutSlots({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, ANOTHER_PLACE, { cause })

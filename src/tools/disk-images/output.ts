@@ -1,15 +1,15 @@
-/** The output file, which takes no other file's place by accident. */
+/** Checks the output path of an image command, so that no file is overwritten by accident. */
 import { existsSync, lstatSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
 
-/** USB sticks often have FAT: no owners, links or large files. */
+/** The hint for an unusable output directory. USB sticks often use FAT, which lacks owners, links and large files. */
 export const ANOTHER_PLACE =
   'name another place with --output: an existing directory with enough free space, on a Linux file system such as ext4'
 
-/** Lets an earlier disk image pass, but no other file, and no device. */
+/** Throws if the output path exists, unless it is a regular file that holds an earlier disk image. */
 export async function refuseAllButDisk(output: string): Promise<void> {
   const isFile = lstatSync(output, { throwIfNoEntry: false })?.isFile() === true
   if (!isFile || (await readDiskImage(output).catch(() => null)) === null) refuseExisting(output)

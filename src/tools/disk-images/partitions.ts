@@ -10,38 +10,38 @@ import { runDiskTool } from './tools.ts'
 const MIB = 1024 * 1024
 const SECTORS = MIB / 512
 
-/** UEFI, section 5.3.3, and systemd's discoverable partitions. */
+/** GPT partition type GUIDs, from UEFI section 5.3.3 and systemd's Discoverable Partitions Specification. */
 const TYPES = {
   bios: '21686148-6449-6E6F-744E-656564454649',
   efi: 'C12A7328-F81F-11D2-BA4B-00A0C93EC93B',
   linux: '0FC63DAF-8483-4772-8E79-3D69D8477DE4',
 } as const
 
-/** The last grows to the end of a larger disk. */
+/** The ext4 partitions in disk order. The last partition grows to fill a larger disk. */
 const FILLED = ['oem', 'recovery', 'state', 'persistent'] as const
 type Filled = (typeof FILLED)[number]
 
 export type PartitionTrees = Readonly<Record<Filled, string>>
-/** In MiB. */
+/** The size of each partition in MiB. */
 export type PartitionSizes = Readonly<Record<Filled, number>>
 
 const BIOS_MIB = 1
-/** FAT32 needs almost as much. */
+/** The size of the EFI partition, which must be large enough for FAT32. */
 const EFI_MIB = 64
-/** For the partition table at either end. */
+/** The space reserved for the GPT at each end of the disk. */
 const EDGE_MIB = 1
 
 /**
- * By name, because this computer's mke2fs.conf may add some, as Debian 13's does: GRUB before 2.12 cannot
- * read `metadata_csum_seed`, and e2fsprogs before 1.47 (RHEL 9, Ubuntu 22.04) can neither repair nor grow
- * partitions with `orphan_file`.
+ * The ext4 features are listed explicitly, because the host's mke2fs.conf may enable more, as on Debian 13. GRUB before
+ * 2.12 cannot read `metadata_csum_seed`, and e2fsprogs before 1.47 (RHEL 9, Ubuntu 22.04) can neither repair nor grow a
+ * file system with `orphan_file`.
  */
 const FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum'
 const USUAL = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
-/** In MiB, by expected writes. */
+/** The journal size of each partition in MiB, chosen by its expected write load. */
 const JOURNALS: Readonly<Record<Filled, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
-/** In blocks: it can grow online to 8 TiB. */
+/** The mke2fs option that lets the data partition grow online to 2^31 blocks (8 TiB). */
 const GROWTH = `,resize=${2 ** 31}`
 
 const GRUB: Grub = {

@@ -1,4 +1,4 @@
-/** Tells by its kernel which machines a system is for, before it is made into anything. */
+/** Detects the CPU architecture of an OS image or root directory from its kernel. */
 import { open, readlink } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
@@ -8,7 +8,7 @@ const KERNEL = '/boot/vmlinuz'
 const HEAD_BYTES = 4_096
 const LINKS_MAX = 8
 
-/** @returns Node's name. Null for a container image, and where there is no kernel, which a later check explains */
+/** Returns the Node.js architecture name, or null for a container image or a missing kernel (reported later). */
 export async function architectureOf(source: string): Promise<string | null> {
   const [, kind, path = ''] = /^(dir|file):(.*)$/s.exec(source) ?? []
   if (kind === undefined) return null
@@ -23,7 +23,7 @@ async function inImage(image: string): Promise<Uint8Array | null> {
 
 async function inDirectory(root: string): Promise<Uint8Array> {
   let kernel = KERNEL
-  // An absolute link means that root, and not this computer's.
+  // Resolve absolute symlinks against the image's root, not the host's root.
   for (let links = 0; links < LINKS_MAX; links++) {
     const target = await readlink(join(root, kernel)).catch(() => null)
     if (target === null) break

@@ -11,21 +11,21 @@ import {
 import { DiskError } from './errors.ts'
 
 export interface SystemRequirements {
-  /** With its path if configured; null if machines download it. */
+  /** The binary that the image must contain, with its path if configured. Null if the machines download it. */
   readonly program: { readonly name: string; readonly path: string | null } | null
   readonly blocks: CloudConfig
-  /** Blocks for other programs, such as `users`. */
+  /** The cloud-config keys that are meant for other programs, such as `users`. */
   readonly others: readonly string[]
-  /** What muster's own Debian would leave out of these blocks, and why. */
+  /** Messages about the machine settings that muster's Debian image would skip as invalid. */
   readonly machineErrors: readonly string[]
   readonly files: readonly string[]
 }
 
 const EXAMPLE = 'config/debian/Dockerfile'
-/** Machines mount their persistent partition here. */
+/** Machines mount their persistent partition here, which hides the image's files. */
 const COVERED = '/usr/local/'
 const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
-/** From an image, all machines would share them. */
+/** Per-machine keys that an image must not contain, because all machines would share them. */
 const OWN = {
   '/var/lib/muster/identity': 'muster’s keys',
   '/etc/ssh/ssh_host_rsa_key': 'SSH keys',
@@ -33,7 +33,7 @@ const OWN = {
   '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
 } as const
 
-/** @param arch the machines', in Node's names @returns remarks */
+/** Throws if the image is unusable, and returns warnings. @param arch the Node.js name of the target architecture */
 export async function refuseUnfitSystem(
   image: string,
   { program, blocks, others, machineErrors, files }: SystemRequirements,
@@ -41,7 +41,7 @@ export async function refuseUnfitSystem(
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
-  // Kairos regenerates them.
+  // Kairos regenerates these keys on each machine.
   for (const [path, what] of isKairos ? [] : Object.entries(OWN)) {
     if (await has(path))
       throw unfit(
@@ -79,7 +79,7 @@ export async function refuseUnfitSystem(
       `put it into the image, but not into ${COVERED}, where the machine’s own partition hides it`,
     )
   }
-  // No refusal: only those who use iSCSI are hurt by it.
+  // Only warn, because a shared initiator name affects only iSCSI users.
   if (!isKairos && (await namesInitiator(image)))
     remarks.push(
       `all machines would have the iSCSI name in ${INITIATOR}: remove that file when you build the image`,
@@ -101,13 +101,13 @@ export async function refuseUnfitSystem(
 
 const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
 
-/** Debian's package may leave only `GenerateName=yes` there. */
+/** Whether the image has a fixed iSCSI initiator name. Debian's package may write only `GenerateName=yes`. */
 async function namesInitiator(image: string): Promise<boolean> {
   const found = await findInode(image, INITIATOR)
   return found !== null && /^InitiatorName=/m.test(Buffer.from(await headOf(image, found.path)).toString())
 }
 
-/** muster does not start beside a Kairos provider that acts on the same cloud-config. */
+/** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */
 async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
   const seen = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(COVERED))
   const paths = await Promise.all(
@@ -119,7 +119,7 @@ async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
   throw unfit(message, hint)
 }
 
-/** @returns remarks */
+/** Checks that the image has the required binary for the target architecture, and returns warnings. */
 async function refuseWithout(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,

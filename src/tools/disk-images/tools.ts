@@ -1,4 +1,4 @@
-/** The programs that make disks, with their Debian packages. */
+/** Finds and runs the external programs that build disk images. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
@@ -21,7 +21,7 @@ const GRUB_PACKAGES: Readonly<Record<string, string>> = {
   'arm64-efi': 'grub-efi-arm64-bin',
 }
 
-/** Missing in some users' PATH. */
+/** Directories to search in addition to PATH, which often omits them for unprivileged users. */
 const SYSTEM_DIRECTORIES = ['/usr/sbin', '/sbin']
 
 export interface Lack {
@@ -30,8 +30,8 @@ export interface Lack {
 }
 
 /**
- * Names all that is missing at once.
- * @param platforms in GRUB's names @param more programs, with their packages @param lacks what the caller has missed
+ * Throws one error that lists all missing dependencies.
+ * @param platforms GRUB platforms @param more extra programs and their packages @param lacks other missing items
  */
 export function needTools(
   platforms: readonly string[],

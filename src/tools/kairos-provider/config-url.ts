@@ -1,6 +1,6 @@
 /**
- * Fetches Kairos' `config_url`. Kairos tries only for seconds, and after a power cut machines are often up
- * before their router. Then the last version counts, merged with the machine's own files.
+ * Fetches the Kairos `config_url`. Kairos retries for only seconds, but after a power failure machines often boot
+ * before their router. If the URL is unreachable, the cached version is merged with the machine's own files.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,13 +18,13 @@ const PATIENCE_MS = 10 * 60_000
 
 interface Fetched {
   readonly config: CloudConfig
-  /** From the URL alone; null if unknown. */
+  /** The part of the configuration that came from the URL, or null if that is unknown. */
   readonly fromUrl: CloudConfig | null
 }
 
 /**
- * @param merged files and URL, by Kairos in this boot
- * @param last what the URL gave before
+ * @param merged the configuration that Kairos merged from files and the URL during this boot
+ * @param last the cached result of the previous download
  */
 export async function withConfigUrl(
   merged: CloudConfig,
@@ -52,7 +52,7 @@ export async function withConfigUrl(
   }
 }
 
-/** Only what the daemon needs, and no passwords. */
+/** Serialises only the blocks that the daemon needs, which leaves out account passwords. */
 export function clusterConfigText(blocks: CloudConfig): string {
   const ours = Object.entries(blocks).filter(([key]) => key === 'config_url' || CLUSTER_BLOCKS.includes(key))
   return `#cloud-config\n${stringify(Object.fromEntries(ours))}`
@@ -63,7 +63,7 @@ export function parseCloudConfig(text: string): CloudConfig {
   return isMap(found) ? found : {}
 }
 
-/** Then a cluster is wanted. */
+/** Whether the cloud-config has a network token, which means that the user wants a cluster. */
 export function hasToken({ muster, p2p }: CloudConfig): boolean {
   // Kairos treats empty strings as unset.
   const has = (block: unknown, ...keys: string[]): boolean =>
@@ -73,7 +73,7 @@ export function hasToken({ muster, p2p }: CloudConfig): boolean {
 
 const hasClusters = (blocks: CloudConfig): boolean => CLUSTER_BLOCKS.some((key) => blocks[key] !== undefined)
 
-/** Like Kairos, skips unreadable ones. */
+/** Reads and merges the local cloud-config files. Like Kairos, it skips unreadable files. */
 function inFiles(root: string): CloudConfig {
   const texts = CLOUD_DIRECTORIES.flatMap((directory) => {
     try {
@@ -96,7 +96,7 @@ function inFiles(root: string): CloudConfig {
     }, {})
 }
 
-/** What `merged` has and `files` has not. */
+/** Returns the values in `merged` that are absent from `files` or differ from it. */
 function beyond(merged: CloudConfig, files: CloudConfig): CloudConfig {
   const parts = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
     const other = files[key]
@@ -118,7 +118,7 @@ function over(lower: unknown, upper: unknown): unknown {
 const isMap = (value: unknown): value is CloudConfig =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-/** A captive portal answers, too, but with no cloud-config. */
+/** Downloads a cloud-config. Returns null on failure or for other content, such as a captive portal's page. */
 async function blocksAt(url: string): Promise<CloudConfig | null> {
   try {
     const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(ANSWER_MS) })

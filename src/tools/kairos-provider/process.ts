@@ -9,7 +9,7 @@ export async function answerKairos(event: string, text: string, version: string)
     muster: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
     version,
     run: async (program, args) =>
-      // Standard output is for the response alone.
+      // Discard the output, because stdout is reserved for the plugin's response.
       (await execa(program, args, { reject: false, stdin: 'ignore', stdout: 'ignore', stderr: 'ignore' }))
         .exitCode ?? -1,
   })

@@ -1,16 +1,16 @@
 /**
- * `agent-provider-muster`: the plugin by which kairos-agent forms clusters (contract: go-pluggable;
- * kairos-sdk: bus). It runs once per event, with its name in argv and {"name","data","file"} on standard
- * input, and prints {"state","data","error","log"}.
+ * Implements `agent-provider-muster`, the kairos-agent plugin that forms clusters (see go-pluggable and the kairos-sdk
+ * bus). The plugin runs once per event. It gets the event name in argv and {"name","data","file"} on stdin, and prints
+ * {"state","data","error","log"}.
  *
- * Any `error` makes the agent fail, so it is only for what a person must see. Every plugin gets every event,
- * and answers others' with empty strings.
+ * Any `error` makes the agent fail, so errors are reserved for problems that the user must see. Every plugin receives
+ * every event, and answers unsupported events with empty strings.
  *
  *     agent.bootstrap           starts muster's service if there is a token, and returns (EdgeVPN's provider
- *                               never does). Fails for a Kubernetes without a token, which nobody would start,
- *                               and beside a provider that would form another cluster
+ *                               never does). Fails if Kubernetes is enabled without a token, or if
+ *                               another provider would form a second cluster
  *     agent.install.challenge   returns the token from the configuration
- *     agent.install             refused: pairing by QR code is EdgeVPN's
+ *     agent.install             fails, because only EdgeVPN supports pairing by QR code
  *     init.provider.install     nothing to do: the image has muster already
  *     init.provider.info        not answered: the last answer wins, and should name the image's k3s
  */
@@ -32,7 +32,7 @@ export interface ProviderMachine {
   readonly root: string
   readonly muster: string
   readonly version: string
-  /** For `config_url`, where only that may have a token. */
+  /** How long to retry `config_url` when it is the only possible source of a token. */
   readonly patienceMs?: number
   run(program: string, args: readonly string[]): Promise<number>
 }
@@ -47,7 +47,7 @@ export interface PluginResponse {
 const eventSchema = z.object({
   name: z.string().optional(),
   data: z.string().nullish(),
-  /** Data too long for a pipe. */
+  /** The path of a file that holds the event data, if the data is too large for a pipe. */
   file: z.string().nullish(),
 })
 const configSchema = z.object({ config: z.string().nullish() })
@@ -56,23 +56,23 @@ const installSchema = z.object({ provider: z.string().nullish() })
 const NOTHING: PluginResponse = { state: '', data: '', error: '', log: '' }
 const failed = (error: string): PluginResponse => ({ ...NOTHING, state: 'error', error })
 
-/** In these modes the machine is no node. In recovery mode it only reports (ephemeral.ts). */
+/** The Kairos boot modes in which muster does not run. In recovery mode it runs, but only reports its status. */
 const OTHER_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
 
 const UNIT = 'muster.service'
-/** In systemd's order. A unit in the persistent /etc may be from an earlier image. */
+/** systemd's unit directories in order of precedence. A unit in the persistent /etc may be from an earlier image. */
 const UNITS = [
   'etc/systemd/system',
   'usr/local/lib/systemd/system',
   'usr/lib/systemd/system',
   'lib/systemd/system',
 ]
-/** Written at each boot: never outlives an upgrade. */
+/** The generated unit is written to /run at each boot, so that it never survives an upgrade. */
 const RUN_UNIT = `run/systemd/system/${UNIT}`
 const RUN_DROP_IN = `run/systemd/system/${UNIT}.d/program.conf`
-/** Where services find a program without a path. */
+/** The directories in which a service finds a program that has no absolute path. */
 const SEARCHED = ['usr/local/bin', 'usr/bin']
-/** Only in muster's own OpenRC service. */
+/** A line that identifies the OpenRC service script that muster ships. */
 const OWN_LINE = '\ndescription="one cluster from one network token"\n'
 const SETTINGS = 'etc/conf.d/muster'
 
@@ -120,7 +120,7 @@ async function bootstrap(data: unknown, machine: ProviderMachine): Promise<Plugi
   return isOpenRc ? await startOpenRc(machine) : await startSystemd(machine)
 }
 
-/** With `config_url`. Kairos keeps nothing that it fetched, so the daemon gets files. */
+/** Resolves `config_url`, and saves the result for the daemon, because Kairos does not keep what it downloads. */
 async function whole(told: CloudConfig, machine: ProviderMachine): Promise<CloudConfig> {
   if (!('config_url' in told)) return told
   const { root, patienceMs } = machine
@@ -138,7 +138,7 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
   const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
   const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
   if (unit === undefined) await place(machine, RUN_UNIT, unitText(muster), 0o644)
-  // /usr/local is the persistent partition, and hides the image's own.
+  // The program may be missing, because the persistent partition hides the image's /usr/local.
   else if (program !== null && !isFound(root, program)) {
     await place(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
   }
@@ -179,7 +179,7 @@ const isFound = (root: string, program: string): boolean =>
     ? existsSync(join(root, program))
     : SEARCHED.some((directory) => existsSync(join(root, directory, program)))
 
-/** For images without a unit. */
+/** Generates a systemd unit for images that do not include muster.service. */
 const unitText = (muster: string): string =>
   `[Unit]
 Description=muster: one cluster from one network token

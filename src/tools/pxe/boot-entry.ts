@@ -1,19 +1,19 @@
 /**
- * The entry by which UEFI boots a new disk (UEFI 2.10, section 3.1.3), for Linux' efivarfs. Otherwise
- * firmware that boots from the network or a stick may wake no disk, and GRUB finds none.
+ * Encodes the UEFI boot entry for a newly installed disk (UEFI 2.10, section 3.1.3) in efivarfs format. Without the
+ * entry, firmware that boots from the network or USB may not initialise any disk, and GRUB then finds none.
  */
 
 export interface Partition {
-  /** From 1. */
+  /** The partition number, starting at 1. */
   readonly number: number
-  /** 16 bytes, as on the disk. */
+  /** The partition GUID: 16 bytes in on-disk order. */
   readonly id: Buffer
-  /** In sectors. */
+  /** `start` and `size` are in sectors. */
   readonly start: number
   readonly size: number
 }
 
-/** Survives power-off, and the system can read it. */
+/** The EFI variable is non-volatile, and accessible both during boot and at runtime. */
 const ATTRIBUTES = 7
 const ACTIVE = 1
 const MEDIA = 4
@@ -23,7 +23,7 @@ const GPT = 2
 const GUID = 2
 const END = Buffer.from([0x7f, 0xff, 4, 0])
 
-/** @param file with UEFI's separators */
+/** @param file the path of the boot loader, with backslashes as separators */
 export function bootEntry(name: string, { number, id, start, size }: Partition, file: string): Buffer {
   const where = [uint32(number), uint64(start), uint64(size), id, Buffer.from([GPT, GUID])]
   const path = Buffer.concat([node(HARD_DRIVE, ...where), node(FILE_PATH, text(file)), END])

@@ -1,4 +1,4 @@
-/** What firmware and GRUB load from the laptop by TFTP. */
+/** Writes the files that firmware and GRUB load over TFTP during a network boot. */
 import { chmod, copyFile, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
@@ -15,26 +15,26 @@ import { type Installer, installerModules } from './installer.ts'
 import type { BootInterface } from './network-interface.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
-/** People write the first two into their DHCP servers. `uefi` is shim, or the same as `unsigned` if the system has none. */
+/** Users put these names into their DHCP servers. `uefi` is shim, or the unsigned GRUB if the image has no shim. */
 const BOOT_FILES = { bios: 'bios.0', uefi: 'uefi.efi', unsigned: 'unsigned.efi' } as const
-/** RFC 4578, 2.1, and its errata. */
+/** The PXE client architecture type for BIOS (RFC 4578, section 2.1, and its errata). */
 const BIOS_KIND = 0
 const UEFI_KINDS: Readonly<Record<Architecture, readonly number[]>> = { x64: [7, 9], arm64: [11] }
 
 export interface Offer {
   readonly files: BootFiles
-  /** Why machines need Secure Boot off, and what to do; null if it can stay on. */
+  /** Why Secure Boot must be disabled and what to do about it, or null if Secure Boot works. */
   readonly unsignedBecause: string | null
 }
 
 interface Network {
   readonly card: BootInterface
   readonly isDhcp: boolean
-  /** A person asked for the GRUB that is not signed. */
+  /** Whether the user requested the unsigned GRUB. */
   readonly isUnsigned: boolean
 }
 
-/** Makes the folder, with all programs that machines load. */
+/** Creates the TFTP root with the boot loaders, the kernel and the initrd. */
 export async function writeBootPrograms(
   tftp: string,
   { kernel, initrd, programs }: Installer,
@@ -65,8 +65,8 @@ export async function writeBootPrograms(
 }
 
 /**
- * A signed GRUB cannot have this computer's address built in. Debian 13's takes it from the proxyDHCP offer, and only such
- * a GRUB has this text among its debug messages. Debian 12's asks the site's DHCP server for its files, and hangs.
+ * A debug string that identifies a GRUB which takes the TFTP server from the proxyDHCP offer, as in Debian 13. A signed
+ * GRUB cannot embed the address. Debian 12's GRUB requests its files from the DHCP server, and hangs.
  */
 const FOLLOWS_PROXY = 'proxy offer'
 
@@ -85,7 +85,7 @@ interface BootPlace {
   readonly mark: string
 }
 
-/** GRUB's configuration. It comes after `writeBootPrograms`. */
+/** Writes the GRUB configuration to the TFTP root. Call `writeBootPrograms` first. */
 export async function writeBootFiles(
   tftp: string,
   { image, card, url, wipe, mark }: BootPlace,
@@ -101,12 +101,12 @@ export async function writeBootFiles(
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'set leave=',
     'source "$media/machines.cfg"',
-    // dnsmasq says who has loaded it.
+    // GRUB reports an event by fetching a file, which then appears in dnsmasq's log.
     'function tell { source "$media/$1.cfg"; }',
     INSTALLER_GRUB,
   ]
   await writeFile(join(tftp, 'grub.cfg'), config.join('\n'))
-  // dnsmasq reads them as nobody, whatever the umask is here.
+  // dnsmasq runs as the user `nobody`, so the files must be world-readable regardless of the umask.
   await chmod(tftp, 0o755)
   for (const entry of await readdir(tftp, { recursive: true, withFileTypes: true }))
     await chmod(join(entry.parentPath, entry.name), entry.isDirectory() ? 0o755 : 0o644)

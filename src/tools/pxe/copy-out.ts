@@ -1,8 +1,7 @@
+/** Extracts files from an ext4 image with debugfs. */
 import { runDiskTool } from '../disk-images/tools.ts'
 
-/**
- * Skips links and what is missing. @param image with `?offset=` if the file system begins later in the file
- */
+/** Skips symlinks and missing files. @param image a path, with `?offset=` for a partition inside a disk image */
 export async function copyOut(
   image: string,
   files: readonly (readonly [from: string, to: string])[],

@@ -1,4 +1,4 @@
-/** Writes to a stick: only one that nothing uses, and unasked only a blank one. */
+/** Writes an image to a USB stick. The stick must be unused and, unless the user allows overwriting, blank. */
 import { constants } from 'node:fs'
 import { type FileHandle, open, readFile, realpath, stat } from 'node:fs/promises'
 import { basename } from 'node:path'
@@ -9,12 +9,9 @@ import { MIB } from './disk-image.ts'
 export const isDevice = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => null))?.isBlockDevice() === true
 
-/**
- * @param mayOverwrite a person agreed to lose its content
- * @throws DiskError
- */
+/** Opens the device exclusively. @param mayOverwrite the user agreed to erase the device @throws DiskError */
 export async function openStick(path: string, bytes: number, mayOverwrite: boolean): Promise<FileHandle> {
-  // O_EXCL fails if the device is mounted or part of something.
+  // O_EXCL fails if the device is mounted or otherwise in use, for example by LVM or RAID.
   const device = await open(path, constants.O_RDWR | constants.O_EXCL).catch((error: unknown) => {
     throw errorCode(error) === 'EBUSY'
       ? new DiskError(
@@ -49,11 +46,11 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
   }
 }
 
-/** Node cannot tell a device's size. */
+/** Reads a block device's size from sysfs, because Node.js cannot report it. */
 const sizeOf = async (path: string): Promise<number> =>
   Number(await readFile(`/sys/class/block/${basename(await realpath(path))}/size`, 'utf8')) * 512
 
-/** As the installer judges the disks of machines. */
+/** Whether the first and last MiB are all zeros. The installer uses the same test for blank disks. */
 async function isBlank(device: FileHandle, size: number): Promise<boolean> {
   const zeros = Buffer.alloc(MIB)
   for (const at of [0, size - MIB]) {

@@ -1,4 +1,4 @@
-/** A file of `muster image make`, for those that copy it. */
+/** Reads the partition layout and the cloud-config of a disk image from `muster image make`. */
 import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -14,13 +14,13 @@ export const MIB = 1024 * 1024
 
 export interface DiskImage {
   readonly path: string
-  /** In MiB. */
+  /** The size of the image in MiB. */
   readonly size: number
-  /** 32 hexadecimal digits, as on the disk; the same in every copy. */
+  /** The GPT disk GUID as 32 hexadecimal digits in on-disk order. All copies of the image share it. */
   readonly id: string
-  /** UUID of the slots' file system; upgrades keep it. */
+  /** The UUID of the COS_STATE file system, which upgrades preserve. */
   readonly state: string
-  /** Where partitions begin, in bytes. */
+  /** The byte offset of each partition, by name. */
   readonly begins: ReadonlyMap<string, number>
   readonly efi: Partition
 }
@@ -39,7 +39,7 @@ const Table = z.object({
 const notADisk = (message: string): DiskError =>
   new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the file that `muster image make` made')
 
-/** @throws DiskError for anything else */
+/** @throws DiskError if the file is not a muster disk image */
 export async function readDiskImage(path: string): Promise<DiskImage> {
   await access(path, constants.R_OK).catch((error: unknown) => {
     const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
@@ -52,7 +52,7 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
   const state = at === undefined ? null : await readSuperblock(path, at)
   if (table === null || state?.label !== 'COS_STATE')
     throw notADisk(`${path} is not a disk image for machines`)
-  // The table's copy takes the last 33 sectors.
+  // The backup GPT occupies the last 33 sectors.
   const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
   return {
     path,
@@ -73,14 +73,14 @@ function efiOf(partitions: Partitions): Partition {
   return { number: index + 1, id, start, size }
 }
 
-/** @returns the path of the copy */
+/** Extracts the image's cloud-config into `work`, and returns the path of the copy. */
 export async function copyCloudConfig({ path, begins }: DiskImage, work: string): Promise<string> {
   const to = join(work, 'cloud-config.yaml')
   await copyOut(`${path}?offset=${begins.get('oem')}`, [['/90_custom.yaml', to]])
   return to
 }
 
-/** The first three groups of a GUID are stored with their last byte first (UEFI, appendix A). */
+/** Converts a GUID to on-disk order, in which the first three groups are little-endian (UEFI, appendix A). */
 function asOnDisk(guid: string): string {
   const [first = '', second = '', third = '', ...rest] = guid.toLowerCase().split('-')
   const reversed = [first, second, third].map((group) => Buffer.from(group, 'hex').reverse().toString('hex'))

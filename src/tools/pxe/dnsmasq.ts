@@ -1,7 +1,4 @@
-/**
- * dnsmasq answers firmware that looks for something to boot: beside the site's DHCP server (proxyDHCP), or as
- * one.
- */
+/** Runs dnsmasq to answer PXE requests, either as a proxyDHCP server or as the network's DHCP server. */
 
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -11,20 +8,20 @@ import { explainDenial } from '../../host/base/security-policy.ts'
 import { ServeError } from './errors.ts'
 import type { BootInterface } from './network-interface.ts'
 
-/** RFC 4578, 2.1, and its errata: 7 is x86-64. */
+/** Boot file names by PXE client architecture type. Type 7 is x86-64 (RFC 4578, section 2.1, and its errata). */
 export type BootFiles = ReadonlyMap<number, string>
 
 export interface Seen {
   readonly kind: 'asked' | 'offered' | 'loaded'
-  /** Null if only the IP address is known. */
+  /** The client's MAC address, or null if only its IP address is known. */
   readonly card: string | null
   readonly address: string | null
-  /** The kind of machine, or the file it loaded. */
+  /** The client's PXE architecture type, or the name of the file that it loaded. */
   readonly what: string | null
 }
 
 export interface Dnsmasq {
-  /** Rejects if it ends by itself. */
+  /** Rejects if dnsmasq exits unexpectedly. */
   readonly ended: Promise<never>
   stop(): Promise<void>
 }
@@ -33,11 +30,11 @@ interface Options {
   readonly card: BootInterface
   readonly isDhcp: boolean
   readonly files: BootFiles
-  /** An address that no machine is to get. */
+  /** An IP address that must not be leased to any machine. */
   readonly reserved: string | null
-  /** The file in which the addresses of `isDhcp` stay from one run to the next. */
+  /** The file that keeps DHCP leases between runs, if `isDhcp` is set. */
   readonly leases: string
-  /** Has `tftp`, with what machines may load. */
+  /** The working directory, whose subdirectory `tftp` is the TFTP root. */
   readonly directory: string
   onSeen(seen: Seen): void
 }
@@ -45,7 +42,7 @@ interface Options {
 export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
   const last: string[] = []
   const child = execa('setpriv', ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)], {
-    // Its log is read, and Debian's dnsmasq translates it.
+    // muster parses the log, so disable the translations in Debian's dnsmasq.
     env: { LC_ALL: 'C', LANGUAGE: '' },
     reject: false,
     stdout: 'pipe',
@@ -71,7 +68,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
       '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
     )
   })
-  // Whoever waits for it hears of it.
+  // Avoid an unhandled rejection. Callers that await `ended` still get the error.
   ended.catch(() => undefined)
   return {
     ended,
@@ -106,8 +103,8 @@ export function dnsmasqArguments({
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,
-    // The machines keep their addresses for as long as they run, also when this computer has gone. A later
-    // run must know these leases: dnsmasq pings before an offer, but only six times in 30 s.
+    // Leases are infinite, so that machines keep their addresses after this server stops. A later run needs the lease
+    // file, because dnsmasq's ping check before an offer is limited to six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${NOBODY},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [
@@ -117,10 +114,10 @@ export function dnsmasqArguments({
   ]
 }
 
-/** No card has this MAC address: it is locally administered. */
+/** A locally administered MAC address that no hardware has. It is used to reserve an IP address. */
 const NOBODY = '02:00:00:00:00:00'
 
-/** The larger part of the network beside this computer's own address. */
+/** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */
 export function rangeBeside(address: string, netmask: string): readonly [string, string] {
   const own = ipv4ToNumber(address)
   const hosts = 2 ** 32 - ipv4ToNumber(netmask)
@@ -129,12 +126,12 @@ export function rangeBeside(address: string, netmask: string): readonly [string,
   const [first, last] = after >= before ? [own + 1, own + after] : [base + 1, own - 1]
   return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
 }
-/** dnsmasq gives out a thousand at most. */
+/** dnsmasq issues at most a thousand leases. */
 const LEASES_MAX = 1_000
 
-/** Reads what dnsmasq logs, line by line. */
+/** Returns a parser that converts dnsmasq log lines to boot events. */
 export function reader(): (line: string) => Seen | null {
-  /** Kinds of machines by the number of their question. */
+  /** The PXE architecture type of each client, by DHCP transaction ID. */
   const kinds = new Map<string, string>()
   return (line) => {
     const [, question = '', kind = ''] = /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
@@ -149,7 +146,7 @@ export function reader(): (line: string) => Seen | null {
     if (asked !== null) {
       const [, number = '', address = null, card = null, file = ''] = asked
       const what = kinds.get(number) ?? null
-      // Any computer may ask a DHCP server for an address.
+      // Ignore ordinary DHCP clients, which are not booting from the network.
       if (what === null && file === '') return null
       return { kind: file === '' || file === 'proxy' ? 'asked' : 'offered', card, address, what }
     }

@@ -1,7 +1,4 @@
-/**
- * The kernel modules, with firmware, by which a machine reaches its disks, network and keyboard, from the system that
- * it will get.
- */
+/** Copies the storage, network and keyboard drivers and their firmware from the OS image into the installer. */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
@@ -9,7 +6,7 @@ import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { copyOut } from './copy-out.ts'
 
-/** Many arm64 boards reach their disks through the last row. */
+/** Matches the kernel modules to include. Many arm64 boards need the platform drivers in the last row for disks. */
 const WANTED = new RegExp(
   `^kernel/fs/efivarfs/|^kernel/drivers/(${[
     'ata|nvme|scsi|ufs|virtio|message|mmc|hv|xen|block/(virtio_blk|xen-blkfront)',
@@ -19,14 +16,14 @@ const WANTED = new RegExp(
     'phy|clk|reset|regulator|pinctrl|soc|mailbox|pci',
   ].join('|')})`,
 )
-/** Switches of data centres, with many megabytes of firmware each. */
+/** Excludes drivers for data centre switches, which each need many megabytes of firmware. */
 const UNWANTED = /mlxsw|prestera/
 const PACKED = /\.(gz|xz|zst)$/
 const plain = (path: string): string => path.replace(PACKED, '')
 
 /**
- * @param system image of a root file system
- * @param root where they go, as below a machine's root. It has no modules where the kernel has all drivers built in
+ * @param system the path of a root file system image
+ * @param root the installer's root directory. Nothing is copied if the kernel has all drivers built in
  */
 export async function addDrivers(system: string, root: string, kernel: string): Promise<void> {
   const release = await releaseOf(system, kernel)
@@ -65,22 +62,22 @@ export async function addDrivers(system: string, root: string, kernel: string): 
   await rm(join(to, 'modules.softdep'), { force: true })
 }
 
-/** The folder of this kernel's modules. */
+/** Returns the name of the kernel's directory in /lib/modules. */
 async function releaseOf(system: string, kernel: string): Promise<string | null> {
   const releases = (await namesIn(system, '/lib/modules')).filter((name) => /^\d/.test(name))
   return releases.find((name) => basename(kernel).endsWith(name)) ?? releases.at(-1) ?? null
 }
 
-/** As the kernel calls it. */
+/** Converts a module's path to the name that the kernel uses for the module. */
 const nameOf = (path: string): string =>
   basename(path)
     .replace(/\.ko(\.\w+)?$/, '')
     .replaceAll('-', '_')
 
 /**
- * What has to be loaded before each module, the first last. busybox knows no soft dependencies, and without theirs some
- * network cards do not start: r8169 wants realtek. A soft dependency may name an alias: libcrc32c wants crc32c, which
- * is crc32c_generic.
+ * Returns each module's dependencies in reverse load order. Soft dependencies are included, because busybox ignores
+ * them and some drivers need them (r8169 needs realtek). A soft dependency may be an alias: libcrc32c needs crc32c,
+ * which resolves to crc32c_generic.
  */
 export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMap<string, readonly string[]> {
   const hard = new Map(
@@ -91,7 +88,7 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
   )
   const paths = new Map([...hard.keys()].map((path) => [nameOf(path), path]))
   const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => nameOf(name))
-  // Of several for one algorithm only the generic one loads on every processor.
+  // If several modules implement an algorithm, prefer the generic module, which loads on every CPU.
   const modulesOf = (name: string): string[] => {
     const named = paths.has(name)
       ? [name]
@@ -114,9 +111,9 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
   )
 }
 
-/** Leaves the files without their compression, and under their names without that. */
+/** Decompresses the files in place, and removes their compression suffixes. */
 async function unpack(paths: readonly string[]): Promise<void> {
-  // One process for all: Debian 13 has hundreds of such drivers.
+  // Use a single xz process, because Debian 13 has hundreds of compressed modules.
   const input = paths.flatMap((path) => (path.endsWith('.xz') ? [`${path}\0`] : [])).join('')
   if (input !== '') await runDiskTool('xz', ['--decompress', '--force', '--files0'], { input })
   for (const path of paths.filter((each) => /\.(gz|zst)$/.test(each))) {
@@ -126,7 +123,7 @@ async function unpack(paths: readonly string[]): Promise<void> {
   }
 }
 
-/** Modules name theirs in a section of texts that end with a zero. */
+/** Lists the firmware files that a kernel module declares in its NUL-terminated modinfo strings. */
 const firmwareIn = (module: Buffer): string[] =>
   [...module.toString('latin1').matchAll(/\0firmware=([\w./+-]+)(?=\0)/g)].map(([, name = '']) => name)
 

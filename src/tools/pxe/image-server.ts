@@ -1,6 +1,6 @@
 /**
- * Serves the installer pieces of the image, and hears its progress and its questions. Whoever reaches the port gets the image,
- * with the network's token.
+ * Serves chunks of the disk image to installers over HTTP, and receives their progress reports and prompts. Anyone who
+ * can reach the port can download the image, including the network token.
  */
 import { once } from 'node:events'
 import { createReadStream } from 'node:fs'
@@ -11,12 +11,12 @@ import { type DiskImage, MIB } from './disk-image.ts'
 import { ServeError } from './errors.ts'
 import type { Answer, Question } from './questions.ts'
 
-/** Fixed: waiting machines ask again after a restart. */
+/** The port is fixed, so that waiting installers can reconnect after the server restarts. */
 const PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
 const CARD = /^[\da-f]{2}(:[\da-f]{2}){5}$/
 const BOOT_ID = /^[\da-f-]{36}$/
-/** Of one piece, in MiB. */
+/** The largest chunk that a client may request, in MiB. */
 const SIZE_MAX = 64
 
 export interface Report {

@@ -1,7 +1,4 @@
-/**
- * The small Linux that copies a disk image onto its machine: the image's own kernel, and an initrd with
- * drivers, busybox, and config/installer/init.sh.
- */
+/** Builds the installer: the OS image's kernel, and an initrd with drivers, busybox and config/installer/init.sh. */
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
@@ -27,18 +24,18 @@ import { INSTALLER } from './texts.ts'
 export interface Installer {
   readonly kernel: string
   readonly initrd: string
-  /** The volume ID that it gives to the EFI partition of each disk that it writes, as GRUB’s probe gives it: 1A2B-3C4D. */
+  /** The volume ID that the installer writes to each disk's EFI partition, in GRUB's format: 1A2B-3C4D. */
   readonly mark: string
   readonly programs: BootPrograms
 }
 
 const KERNEL = '/boot/vmlinuz'
 
-/** What config/installer/grub.cfg needs of GRUB, besides the usual modules. */
+/** Returns the additional GRUB modules that config/installer/grub.cfg needs. */
 export const installerModules = (arch: Architecture): string =>
   `fat probe regexp${arch === 'x64' ? ' cpuid' : ''}`
 
-/** @param work with room for the operating system */
+/** @param work a temporary directory with enough space for the OS image */
 export async function makeInstaller(
   image: DiskImage,
   pieces: readonly Piece[],
@@ -60,7 +57,7 @@ export async function makeInstaller(
   await addDrivers(system, root, kernelPath)
   await rm(system)
   await writeFile(join(root, 'bin/busybox'), busybox, { mode: 0o755 })
-  // The kernel loads modules by itself with this program, too.
+  // The kernel calls /sbin/modprobe to load modules on demand.
   await execa('ln', ['-s', 'bin', join(root, 'sbin')])
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
   await writeFile(
@@ -75,7 +72,7 @@ export async function makeInstaller(
   await writeFile(join(root, 'pieces'), rows.filter((_, i) => !isAtEnd(i)).join(''))
   await writeFile(join(root, 'ends'), rows.filter((_, i) => isAtEnd(i)).join(''))
   const initrd = join(work, 'initrd')
-  // Owners do not matter, and the kernel makes what is in /dev.
+  // File ownership does not matter, and the kernel creates the device nodes.
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })
@@ -87,7 +84,7 @@ export async function makeInstaller(
   }
 }
 
-/** Where, how much, SHA-256 or 0 for zeros, and where on a stick, which has all but the zeros in a row. */
+/** Formats one line per chunk: offset, size, SHA-256 (0 for zeros), and offset on a USB stick, which omits zeros. */
 function rowsOf(pieces: readonly Piece[]): readonly string[] {
   let place = 0
   return pieces.map(({ at, size, sha256 }) => {
@@ -97,7 +94,7 @@ function rowsOf(pieces: readonly Piece[]): readonly string[] {
   })
 }
 
-/** The system's busybox, or else this computer's. It must need no libraries, and Debian's package `busybox` needs some. */
+/** Finds a static busybox in the OS image or on the host. Debian's `busybox` package is dynamically linked. */
 async function readBusybox(system: string, arch: Architecture, work: string): Promise<Buffer> {
   const here = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, 'busybox'))
   const programs = await Promise.all([

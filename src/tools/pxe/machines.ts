@@ -1,26 +1,26 @@
-/** The machines heard of while a laptop serves. */
+/** Tracks the boot and installation progress of each machine during `muster image serve`. */
 import { readFileSync } from 'node:fs'
 import type { Seen } from './dnsmasq.ts'
 import type { Report } from './image-server.ts'
 import type { ClusterPlace } from './members.ts'
 
 export interface Machine {
-  /** MAC address that it booted from. */
+  /** The MAC address of the interface from which the machine booted. */
   readonly card: string
   address: string | null
   state: MachineState
   text: string
-  /** 0 to 100 while writing and checking. */
+  /** The progress from 0 to 100 while the disk is written and verified. */
   percent: number | null
-  /** When its state last changed or its firmware last asked, in milliseconds. */
+  /** The time of the machine's last state change or PXE request, in milliseconds. */
   heardAt: number
-  /** This run has written its disk. */
+  /** Whether this run of the server installed the machine. */
   isInstalledHere: boolean
-  /** Whether it boots what it has when it next boots from the network, without the installer. */
+  /** Whether the machine skips the installer and boots from its own disk at its next network boot. */
   leaves: 'always' | 'once' | 'no'
 }
 
-/** A machine with used disks `waits` for the person at the terminal. Where there is none, it `asks` for --wipe. */
+/** The states that installers report. A disk with data causes `waits` (for confirmation) or `asks` (for --wipe). */
 const REPORTED = [
   'writing',
   'installed',
@@ -34,18 +34,18 @@ const REPORTED = [
 type Reported = (typeof REPORTED)[number]
 export type MachineState =
   | 'asked'
-  /** Asked, and took nothing. */
+  /** The machine sent a PXE request, but downloaded nothing. */
   | 'ignores'
   | 'loading'
-  /** Loaded a boot program, and nothing after it. */
+  /** The machine downloaded a boot loader, but nothing after that. */
   | 'stuck'
-  /** Was given the installer, and says nothing. */
+  /** The machine downloaded the installer, which never reported back. */
   | 'silent'
   | 'runs'
   | 'member'
   | Reported
 
-/** Other states change nothing about it. */
+/** Whether a machine in each state skips the installer at its next boot. Other states keep the previous value. */
 const LEAVES: Partial<Record<MachineState, Machine['leaves']>> = {
   installed: 'always',
   asks: 'always',
@@ -55,21 +55,21 @@ const LEAVES: Partial<Record<MachineState, Machine['leaves']>> = {
   waits: 'no',
   writing: 'no',
 }
-/** The list of those that leave, as GRUB loads it. */
+/** The GRUB script that lists the machines that skip the installer. */
 export const LEAVING_FILE = 'machines.cfg'
-/** Anybody on the network can make up cards. */
+/** Limits the number of tracked machines, because anyone on the network can forge MAC addresses. */
 const MACHINES_MAX = 4_096
 
-/** Some firmware tries all its cards, and waits for each. */
+/** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
 const IGNORED_MS = 45_000
 const IGNORES =
   'asked, and loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
-/** It speaks within a minute, or never; emulated machines are slower. */
+/** How long to wait for the installer's first report. Hardware needs under a minute, but emulators are slower. */
 const SILENT_MS = 300_000
 const SILENT =
   'got the installer, and has been silent since. Look at its screen, or use `muster image stick`, which needs no network'
 const BOOT_PROGRAM = 'is loading the boot program'
-/** shim loads it, so the firmware has started shim. */
+/** shim downloads the signed GRUB, so this step proves that the firmware has started shim. */
 const SIGNED_GRUB = 'is loading the signed GRUB'
 const STEPS: Readonly<Record<string, string>> = {
   'bios.0': `${BOOT_PROGRAM} (BIOS)`,
@@ -81,7 +81,7 @@ const STEPS: Readonly<Record<string, string>> = {
   vmlinuz: 'is loading the installer',
   initrd: 'is starting the installer',
 }
-/** What it means if a machine gets no further than this step. */
+/** The diagnosis for a machine that hangs, by the last boot step that it reached. */
 const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   [
     STEPS['bios.0'],
@@ -100,7 +100,7 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
     'loaded the signed GRUB, which then asked this computer for nothing. It asks the DHCP server instead if that names a boot file of its own. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
   ],
 ])
-/** Asked for by x86 processors other than x86-64 (config/installer/grub.cfg). */
+/** GRUB requests this file to report a 32-bit x86 CPU (config/installer/grub.cfg). */
 const OTHER_CPU = 'processor.cfg'
 const UNFIT = 'is not the kind of machine that the system is for'
 const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
@@ -110,7 +110,7 @@ export class Machines {
   readonly #onChange: (machine: Machine) => void
   readonly #kinds: readonly number[]
 
-  /** @param kinds of machines that can be served */
+  /** @param kinds the PXE client architecture types that the image supports */
   constructor(kinds: readonly number[], onChange: (machine: Machine) => void) {
     this.#kinds = kinds
     this.#onChange = onChange
@@ -119,7 +119,7 @@ export class Machines {
   seen({ kind, card, address, what }: Seen, now: number): void {
     const known = card ?? [...this.all.values()].find((one) => one.address === address)?.card
     const whose = known ?? interfaceOf(address)
-    // Other computers ask for addresses, too.
+    // Ignore ordinary DHCP clients.
     if (whose === null || (what === null && !this.all.has(whose))) return
     const machine = this.#get(whose, now)
     if (machine === null) return
@@ -150,7 +150,7 @@ export class Machines {
     machine.address = address
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
-      // The report that it began may have been lost.
+      // Set the state too, because the report that writing started may have been lost.
       Object.assign(machine, { state: named, leaves: LEAVES[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
@@ -158,8 +158,8 @@ export class Machines {
   }
 
   /**
-   * A machine at this address runs muster.
-   * @param place in the cluster; null: it has none yet @returns null if it did not boot from here
+   * Records that the machine at this IP address runs muster. Returns null if it did not boot from this server.
+   * @param place the machine's cluster membership, or null if it has not joined yet
    */
   runsMuster(address: string, place: ClusterPlace | null, now: number): Machine | null {
     const machine = this.all.get(interfaceOf(address) ?? '')
@@ -171,7 +171,7 @@ export class Machines {
     return machine
   }
 
-  /** Looks for machines that take no offer, or are silent. */
+  /** Marks the machines whose network boot has timed out. */
   look(now: number): void {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
@@ -201,7 +201,7 @@ export class Machines {
   }
 }
 
-/** The card behind an address of the LAN, which this computer has just talked to. */
+/** Looks up the MAC address of a recently contacted IP address in the ARP table. */
 function interfaceOf(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')

@@ -1,9 +1,9 @@
 /**
- * Learns what becomes of the machines once their disks boot: with their token this computer hears who is in
- * the cluster. It sends no record of itself, so nobody counts it.
+ * Watches installed machines join the cluster, by connecting to them with the image's token. This host does not
+ * announce itself, so it is never counted as a member.
  *
- * The connection proves a peer's ID and address. Who is a member is only what peers say, and whoever has the token can
- * say anything: that is enough to show progress, and no reason to trust a machine.
+ * The connection authenticates a peer's ID and address. Membership is only claimed by peers, and anyone with the token
+ * can forge it. Use it to show progress, never to trust a machine.
  */
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -15,12 +15,12 @@ import { startNetwork } from '../../host/net/p2p/network.ts'
 export type ClusterPlace = Pick<Member, 'id' | 'name' | 'role' | 'address'>
 
 interface Options {
-  /** @param place in the cluster; null: none yet */
+  /** Called for each connected peer. @param place its cluster membership, or null if it has not joined yet */
   onMuster(ip: string, place: ClusterPlace | null): void
   onCluster(machines: number): void
 }
 
-/** @returns a function that ends it */
+/** Starts watching the cluster's membership, and returns a function that stops watching. */
 export async function followMembers(token: Token, options: Options): Promise<() => Promise<void>> {
   const { psk, mdnsTag } = deriveKeys(token)
   const ips = new Map<NodeId, string>()

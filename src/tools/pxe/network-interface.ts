@@ -1,3 +1,4 @@
+/** Selects the network interface for PXE, and checks the network that it is connected to. */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { networkInterfaces } from 'node:os'
@@ -12,7 +13,7 @@ export interface BootInterface {
   readonly netmask: string
 }
 
-/** @param name null: the only one with a cable @throws ServeError */
+/** @param name the interface to use, or null to select the only wired interface @throws ServeError */
 export function chooseInterface(name: string | null): BootInterface {
   const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
@@ -22,7 +23,7 @@ export function chooseInterface(name: string | null): BootInterface {
   )
   const has = (card: BootInterface, what: string): boolean =>
     existsSync(`/sys/class/net/${card.name}/${what}`)
-  // Virtual ones, such as containers' bridges, have no device. A laptop's Wi-Fi is usually on beside its cable.
+  // Prefer physical interfaces to virtual ones such as container bridges, and prefer Ethernet to Wi-Fi.
   const real = all.filter((card) => has(card, 'device'))
   const wired = real.filter((card) => !has(card, 'wireless'))
   const cards = [wired, real].find(({ length }) => length > 0) ?? all
@@ -49,7 +50,7 @@ export function chooseInterface(name: string | null): BootInterface {
   )
 }
 
-/** No reason to refuse: machines may be installed on a bench, and shipped. @returns null if all is well */
+/** Warns if the virtual IP cannot work on this LAN. This is not an error, as the machines may move to another site. */
 export function sharedAddressWarning(
   shared: string,
   { name, address, netmask }: BootInterface,
@@ -62,7 +63,7 @@ export function sharedAddressWarning(
   return `the shared address ${shared} is not in the network of ${name} (${address}/${prefix}), so it will not answer here: if the machines stay here, correct \`address:\` and make the image again`
 }
 
-/** Asks for an address as any machine does, and does not use it. @returns who offers one; null: nobody */
+/** Requests a DHCP lease without using it. Returns the DHCP server's address, or null if none answers. */
 export async function findDhcpServer(
   { name }: BootInterface,
   work: string,

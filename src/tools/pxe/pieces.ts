@@ -1,22 +1,22 @@
-/** A disk image in pieces with checksums; zeros are not sent. */
+/** Splits a disk image into checksummed chunks. Chunks of zeros are not transferred. */
 import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { MIB } from './disk-image.ts'
 
-/** In MiB. */
+/** A chunk of a disk image, with its offset and size in MiB. */
 export interface Piece {
   readonly at: number
   readonly size: number
-  /** Null: zeros. */
+  /** The chunk's checksum, or null if the chunk is all zeros. */
   readonly sha256: string | null
 }
 
-/** A machine holds one in memory. */
+/** The maximum size of a data chunk, which the installer holds in memory. */
 const PIECE_MIB = 32
-/** Only to show progress. */
+/** The maximum size of a chunk of zeros. The limit exists only to keep the progress display moving. */
 const ZEROS_MIB = 256
 
-/** Machines write the first and the last mebibyte last: the partition table and its copy. */
+/** Splits the image. The first and last MiB hold the GPT and are separate chunks, so they can be written last. */
 export async function piecesOf(path: string, size: number, signal: AbortSignal): Promise<readonly Piece[]> {
   const pieces: Piece[] = []
   const file = await open(path)
@@ -31,7 +31,7 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
   try {
     for (let at = 0; at < size; ) {
       signal.throwIfAborted()
-      // A file may end within its last mebibyte.
+      // The file size need not be a multiple of 1 MiB.
       const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
       if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
       buffer.fill(0, bytesRead)

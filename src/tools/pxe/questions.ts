@@ -1,25 +1,25 @@
 /**
- * What machines with used disks ask a person. A machine repeats its question every few seconds until it has an
- * answer, so it asks a server that was started again, too.
+ * Relays confirmation prompts from installers that found data on a disk. An installer repeats its prompt every few
+ * seconds until it gets an answer, so prompts survive a server restart.
  *
- * Anybody on the network can ask in any machine's name. So an answer goes only to the very question that the person
- * read: the same words, from the same address and the same boot.
+ * Anyone on the network can impersonate a machine. An answer therefore applies only to the exact prompt that the user
+ * saw: the same text, IP address and boot ID.
  */
 import { isDeepStrictEqual } from 'node:util'
 
 export interface Question {
   readonly card: string
   readonly address: string
-  /** Random, and new with each boot of the machine. */
+  /** The machine's random boot ID, which changes at each boot. */
   readonly boot: string
-  /** As the machine sent it: "Windows on nvme0n1 (512 GB, S5GXNF0R). Delete it?" */
+  /** The installer's prompt, such as "Windows on nvme0n1 (512 GB, S5GXNF0R). Delete it?" */
   readonly text: string
 }
 
-/** `nobody`: there is no person to ask. */
+/** The reply to an installer's prompt. `nobody` means that the server is not running interactively. */
 export type Answer = 'yes' | 'no' | 'wait' | 'nobody'
 
-/** @param withdrawn the machine no longer waits @param answer is called at most once */
+/** Prompts the user. @param withdrawn aborts when the machine stops waiting @param answer is called at most once */
 export type AskPerson = (question: Question, withdrawn: AbortSignal, answer: (isYes: boolean) => void) => void
 
 interface Asked {
@@ -29,9 +29,9 @@ interface Asked {
   heardAt: number
 }
 
-/** A machine that has not repeated its question for so long was switched off. Two of its requests may time out first. */
+/** A prompt expires if the machine does not repeat it within this time, which allows for two request timeouts. */
 const GONE_MS = 45_000
-/** More than the machines of a cluster. */
+/** The maximum number of pending prompts. */
 const OPEN_MAX = 512
 
 export class Questions {
@@ -65,7 +65,7 @@ export class Questions {
     this.#byCard.delete(card)
   }
 
-  /** Withdraws the questions of machines that are gone. */
+  /** Withdraws the prompts that their machines have stopped repeating. */
   look(now: number): void {
     for (const [card, { heardAt }] of this.#byCard) if (now - heardAt > GONE_MS) this.withdraw(card)
   }

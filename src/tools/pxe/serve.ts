@@ -1,4 +1,4 @@
-/** `muster image serve`: lets the machines of a LAN install themselves. */
+/** Implements `muster image serve`, which installs a disk image on the machines of a LAN over PXE. */
 import { chmodSync, renameSync, writeFileSync } from 'node:fs'
 import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -23,47 +23,47 @@ import {
 import { piecesOf } from './pieces.ts'
 import { type AskPerson, Questions } from './questions.ts'
 
-/** That the machines will form. */
+/** The cluster that the installed machines will form, according to the image's cloud-config. */
 export interface ClusterOnDisk {
   readonly token: Token
-  /** That the servers will share. */
+  /** The virtual IP address that the servers will share. */
   readonly address: string | null
 }
 
 /** A member of the cluster that this computer is connected to. */
 export interface HeardMember extends ClusterPlace {
-  /** In the LAN. */
+  /** The member's IP address on the LAN. */
   readonly ip: string
-  /** It speaks from the network card of a machine whose disk this run has written. */
+  /** Whether the member's MAC address belongs to a machine that this run of the server installed. */
   readonly isInstalledHere: boolean
 }
 
 export interface ServeOptions {
-  /** Null: the only one. */
+  /** The network interface to serve on, or null to select it automatically. */
   readonly card: string | null
-  /** Gives out addresses, where nobody else does. */
+  /** Act as the DHCP server, for a network that has none. */
   readonly isDhcp: boolean
-  /** Offers the GRUB that is not signed, which has this computer's address built in. */
+  /** Serve the unsigned GRUB, which has this host's IP address embedded. */
   readonly isUnsigned: boolean
   readonly wipe: readonly string[]
   readonly signal: AbortSignal
-  /** @param cloudConfig path of a copy of the image's @returns null if it cannot be read */
+  /** Parses the cloud-config extracted from the image, given its path. Returns null if it is unreadable. */
   readCluster(cloudConfig: string): ClusterOnDisk | null
   onStep(text: string): void
-  /** Machines can be switched on. */
+  /** Called when the server is ready, so that the machines can be powered on. */
   onReady(card: BootInterface): void
   onMachine(machine: Machine): void
-  /** Null: there is nobody to ask. */
+  /** Prompts the user for confirmation. Null if the command is not interactive. */
   readonly ask: AskPerson | null
-  /** Also again for the same one. */
+  /** Called for each connected cluster member, possibly several times for the same member. */
   onMember(member: HeardMember): void
-  /** Once, when the cluster has as many machines as its token expects. */
+  /** Called once, when the cluster has as many machines as its token expects. */
   onWhole(): void
 }
 
 const LOOK_MS = 5_000
 
-/** Resolves when all has ended. @throws ServeError, DiskError */
+/** Serves the image until the signal aborts, and resolves after cleanup. @throws ServeError, DiskError */
 export async function serveImage(path: string, options: ServeOptions): Promise<void> {
   const { isDhcp, wipe, signal } = options
   refuseWithoutRoot()
@@ -75,7 +75,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   })
   const card = chooseInterface(options.card)
   const image = await readDiskImage(path)
-  // dnsmasq's user must read it; other places may be private.
+  // Use /tmp, because the dnsmasq user may not be able to read other directories.
   const directory = await mkdtemp('/tmp/muster-serve-')
   await using ending = new AsyncDisposableStack()
   ending.defer(() => rm(directory, { recursive: true, force: true }))
@@ -124,25 +124,25 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await Promise.race([dnsmasq.ended, aborted(signal, dnsmasq)])
 }
 
-/** GRUB reads this file at any time, so it is replaced as a whole. */
+/** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
 function writeLeaving(tftp: string, machines: Machines): void {
   const lines = [...machines.all.values()]
     .filter(({ leaves }) => leaves !== 'no')
     .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
   const path = join(tftp, LEAVING_FILE)
   writeFileSync(`${path}.new`, `# Machines that boot what they have.\n${lines.join('')}`)
-  // dnsmasq's user must read it, whatever the umask is.
+  // The dnsmasq user must be able to read the file, regardless of the umask.
   chmodSync(`${path}.new`, 0o644)
   renameSync(`${path}.new`, path)
 }
 
-/** @returns a function that ends it */
+/** Reports machines as they join the cluster. Returns a function that stops the reporting. */
 async function followCluster(
   token: Token,
   machines: Machines,
   { onStep, onMember, onWhole }: ServeOptions,
 ): Promise<() => Promise<void>> {
-  // With it comes libp2p, which other verbs do without.
+  // Import lazily, because this module loads libp2p, which other commands do not need.
   const { followMembers } = await import('./members.ts')
   let isWhole = false
   return followMembers(token, {
@@ -168,7 +168,7 @@ function refuseWithoutRoot(): void {
   )
 }
 
-/** Two DHCP servers on one network give the same address to two machines. */
+/** Rejects --dhcp if the network has a DHCP server, to avoid duplicate leases. Warns if there would be no server. */
 async function checkDhcp(
   card: BootInterface,
   work: string,
@@ -187,7 +187,7 @@ async function checkDhcp(
     )
 }
 
-/** Kernel and initrd, as machines load them. */
+/** Builds the installer, writes it to the TFTP root, and reads the image's cluster settings. */
 async function prepare(
   image: DiskImage,
   directory: string,

@@ -1,4 +1,4 @@
-/** `muster image stick`: a disk image and its installer, on a stick that boots with UEFI and BIOS. */
+/** Implements `muster image stick`, which puts a disk image and its installer on a USB stick for UEFI and BIOS. */
 import { open, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
@@ -13,10 +13,10 @@ import { type Piece, piecesOf } from './pieces.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
 export interface StickOptions {
-  /** A file to create, or a stick's device. */
+  /** The file to create, or the block device of a USB stick. */
   readonly output: string
   readonly overwrite: boolean
-  /** Machines by their cards' addresses, disks by their serial numbers. */
+  /** The machines (by MAC address) and disks (by serial number) to overwrite without confirmation. */
   readonly wipe: readonly string[]
   readonly signal: AbortSignal
   onStep(text: string): void
@@ -24,13 +24,13 @@ export interface StickOptions {
 
 const SECTORS = MIB / 512
 const LABEL = 'MUSTER'
-/** FAT32's minimum. */
+/** The minimum size of the boot partition, which must be large enough for FAT32. */
 const BOOT_MIB_MIN = 64
 const EARLY = `search --no-floppy --set=root --label ${LABEL}
 configfile /muster/grub.cfg
 `
 
-/** @returns bytes that a stick must have @throws DiskError */
+/** @returns the required capacity of the USB stick in bytes @throws DiskError */
 export async function makeStick(path: string, options: StickOptions): Promise<number> {
   const { output, signal, onStep } = options
   const isStick = await isDevice(output)
@@ -117,7 +117,7 @@ async function copyPieces(from: string, to: string, begin: number, pieces: reado
   try {
     let position = begin
     for (const { at, size } of pieces) {
-      // The image may end within its last mebibyte.
+      // The image size need not be a multiple of 1 MiB.
       const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, at * MIB)
       await target.write(buffer, 0, buffer.length, position)
       position += buffer.length

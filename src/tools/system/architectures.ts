@@ -1,4 +1,4 @@
-/** The processors that muster makes systems for, by Debian's names and by those of others. */
+/** Maps the supported CPU architectures from their Debian names to their Node.js and QEMU names. */
 export const PROCESSORS = {
   amd64: { node: 'x64', qemu: 'x86_64' },
   arm64: { node: 'arm64', qemu: 'aarch64' },

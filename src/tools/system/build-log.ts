@@ -1,8 +1,8 @@
-/** Reads what mmdebstrap, apt and install.sh print: how far they are, and why they failed. */
+/** Parses the output of mmdebstrap, apt and install.sh to report progress and explain failures. */
 
 export interface BuildProgress {
   onStep(text: string): void
-  /** Within the step; replaces the one before. */
+  /** Reports progress within the current step. Each text replaces the previous text. */
   onProgress(text: string): void
 }
 
@@ -14,7 +14,7 @@ const STEPS: readonly (readonly [RegExp, string])[] = [
   [/^step: initrd$/, 'making the initrd'],
 ]
 
-/** Enough for apt's account of a conflict. */
+/** The number of log lines to keep, which is enough for apt's report of a dependency conflict. */
 const LINES_KEPT = 400
 const LINES_TOLD = 12
 
@@ -81,7 +81,7 @@ export class BuildLog {
         `Debian’s packages cannot be downloaded: ${unreached.slice(3).replace(/\/\/[^/\s]*@/g, '//')}`,
         'check this computer’s clock and internet; name a proxy in http_proxy after the word sudo, or a mirror in image.mirror',
       ]
-    // After the first of its own errors mmdebstrap only cleans up.
+    // Everything after mmdebstrap's first error is cleanup output.
     const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))
     const said = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')
     return [

@@ -1,4 +1,4 @@
-/** `muster image build`: the root of a system with Debian, muster and k3s, of which disk-images/make.ts makes a disk. */
+/** Builds the root file system for `muster image build`, with Debian, muster and k3s. */
 import { existsSync, readFileSync } from 'node:fs'
 import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,31 +12,31 @@ import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
 import { placeMuster, placeProgram } from './own-muster.ts'
 
-/** The system, its downloaded packages, and muster and k3s once more. */
+/** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
 const WORK_BYTES = 2.5 * 1024 ** 3
 
 export interface SystemOptions extends Omit<DebianOptions, 'added'> {
-  /** The file that Node was started with. */
+  /** The path of the running muster entry script. */
   readonly program: string
-  /** Null if the cloud-config says where the system has its own. */
+  /** Where to get k3s or k0s, or null if the cloud-config points to a binary in the image. */
   readonly kubernetes: KubernetesSource | null
-  /** Where the work is done. */
+  /** The directory for temporary build files. */
   readonly temporary: string
   onBytes(bytes: number, size: number | null): void
 }
 
-/** The programs of a build, with their Debian packages. */
+/** Returns the programs that a build requires, each with its Debian package. */
 export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, string>> => ({
   mmdebstrap: 'mmdebstrap',
   unshare: 'util-linux',
   ...(!hasNodeFor(arch) && { npm: 'npm' }),
 })
 
-/** What a build lacks here beside programs. */
+/** Lists the missing build prerequisites other than programs: the Debian keyring and a CPU emulator. */
 export function buildLacks(arch: DebianArchitecture): Lack[] {
   const { qemu } = PROCESSORS[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
-  // With the flag F the kernel holds the emulator open, so that it need not be in the new system.
+  // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.
   const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))
   return [
     ...(existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]),
@@ -46,13 +46,13 @@ export function buildLacks(arch: DebianArchitecture): Lack[] {
   ]
 }
 
-/** @param use gets the system's root, which is deleted afterwards */
+/** Builds a root file system, passes its path to `use`, and deletes it afterwards. */
 export async function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
   const { arch, kubernetes, signal, onStep } = options
   const work = await workIn(options.temporary)
   try {
     const added = join(work, 'added')
-    // The downloads come first: they fail more often than the rest, and take less time.
+    // Download first, because downloads are quicker and more likely to fail than the rest of the build.
     const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
     if (program) await placeProgram(program, join(added, 'usr/bin', kubernetes.cluster.distribution))
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
@@ -81,7 +81,7 @@ async function workIn(folder: string): Promise<string> {
       `make room there, or ${hint}`,
     )
   const work = await mkdtemp(join(folder, 'muster-system-'))
-  // apt downloads as a user of its own.
+  // apt downloads as an unprivileged user, who must be able to enter this directory.
   await chmod(work, 0o711)
   return work
 }

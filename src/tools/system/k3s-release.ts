@@ -1,13 +1,13 @@
-/** Names the official release of k3s in settings that name no download, so that a bundle gets it. */
+/** Adds the official k3s release to settings that specify no download, so that an offline bundle includes k3s. */
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { ReleaseArchitecture, ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { releaseArtefact, releaseChecksum } from '../../host/downloads/k3s-release.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 
-/** The computer that makes a bundle says nothing about the machines of the site. */
+/** The default architectures. Both are included, because the target machines may differ from the build host. */
 const USUAL: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
 
-/** @param architectures empty: the usual ones. @throws ContentError */
+/** @param architectures the target architectures, or an empty list for amd64 and arm64 @throws ContentError */
 export async function withRelease(
   settings: ClusterSettings,
   architectures: readonly ReleaseArchitecture[],

@@ -1,4 +1,4 @@
-/** Gets the k3s or k0s that the machines would download, so that they need not, and tries it in their system. */
+/** Downloads k3s or k0s for inclusion in an OS image, and checks that the binary runs in that image. */
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -19,7 +19,7 @@ export interface KubernetesSource {
   readonly cluster: ClusterSettings
   readonly releases: ReleaseSource
   readonly origin: OriginOptions
-  /** A person may have put the file here. */
+  /** A directory in which the user may have placed the binary, to avoid the download. */
   readonly folder: string
 }
 
@@ -30,7 +30,7 @@ interface Surroundings {
   onBytes(bytes: number, size: number | null): void
 }
 
-/** @returns the program's path; null if the cluster has none, or the settings name no k0s. @throws ContentError */
+/** Returns the binary's path, or null if there is no Kubernetes or no k0s download is set. @throws ContentError */
 export async function kubernetesFor(
   arch: DebianArchitecture,
   { cluster, releases, origin, folder }: KubernetesSource,
@@ -79,7 +79,7 @@ export async function kubernetesFor(
       { sha256, size: null, url, name },
       {
         signal: AbortSignal.any([signal, failure.signal]),
-        // A daemon would retry for ever, but here a person is waiting.
+        // Fail on the first error, because the user is waiting. The daemon would retry indefinitely.
         progress: ({ bytes, size, problem }) => {
           if (problem === null) onBytes(bytes, size)
           else failure.abort(new ContentError(problem.code, problem.message, `${hint}, ${others}`))
@@ -91,10 +91,10 @@ export async function kubernetesFor(
   }
 }
 
-/** Enough for an emulator of another architecture. */
+/** The timeout of the version check, which is long enough for CPU emulation. */
 const VERSION_MS = 300_000
 
-/** Asks the program for its version as a machine will, where nobody can replace it any more. @throws DiskError */
+/** Checks that the binary runs inside the image, because it cannot be replaced after the build. @throws DiskError */
 export async function checkKubernetes(
   root: string,
   kind: ClusterSettings['distribution'],

@@ -7,20 +7,20 @@ import { BuildLog, type BuildProgress } from './build-log.ts'
 export const SUITE = 'trixie'
 export const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg'
 
-/** Nobody reads these on a machine. The licences stay. */
+/** Excludes documentation and translations from the image, but keeps the licences. */
 const DPKG_OPTIONS = [
   ...['doc', 'info', 'man', 'locale'].map((folder) => `path-exclude=/usr/share/${folder}/*`),
   'path-include=/usr/share/doc/*/copyright',
   'force-unsafe-io',
 ]
 
-/** mmdebstrap runs each with the root's path as `$1`. Paths and names come in variables, so nothing needs quoting. */
+/** mmdebstrap runs each hook with the root directory as `$1`. Values are passed in variables to avoid quoting. */
 const HOOKS = [
   'tar -C "$ADDED" --owner=0 --group=0 --mode=go=u-w -c . | tar -C "$1" --no-overwrite-dir -x',
   'if [ -n "$OWN" ]; then cp -RH --preserve=mode "$OWN" "$1/tmp/files"; fi',
   'env -u APT_CONFIG -u TMPDIR chroot "$1" sh /usr/share/muster/debian/install.sh $PACKAGES',
   'chroot "$1" muster --version',
-  // What mmdebstrap took from this computer, and the mirror's address, which may hold a password.
+  // Remove the files copied from the build host, and the mirror URL, which may contain a password.
   'cd "$1" && rm -rf etc/hostname etc/resolv.conf etc/apt/sources.list tmp/files run/*',
 ]
 
@@ -29,9 +29,9 @@ export interface DebianOptions extends BuildProgress {
   readonly mirror: string
   readonly packages: readonly string[]
   readonly isVirtual: boolean
-  /** Copied over the root before the steps: muster and k3s. */
+  /** A directory with muster and k3s, which is copied into the image before the setup steps. */
   readonly added: string
-  /** People's own, copied after the steps. */
+  /** A directory with the user's files, which is copied into the image after the setup steps. */
   readonly files: string | null
   readonly proxies: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
@@ -48,12 +48,12 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     '--variant=apt',
     `--architectures=${arch}`,
     `--keyring=${KEYRING}`,
-    // build.ts has looked for the emulator, without the program that mmdebstrap wants for that.
+    // build.ts has already checked for the emulator, and mmdebstrap's own check needs an extra program.
     '--skip=check/qemu',
-    // apt inside the system checks signatures and certificates, too.
+    // apt inside the chroot also needs to verify signatures and certificates.
     `--include=debian-archive-keyring${mirror.startsWith('https:') ? ',ca-certificates' : ''}`,
     '--aptopt=Acquire::Retries "3"',
-    // Else a build that did not reach the security updates would go on without them.
+    // Without this option, the build would continue if the security repository were unreachable.
     '--aptopt=APT::Update::Error-Mode "any"',
     ...DPKG_OPTIONS.map((option) => `--dpkgopt=${option}`),
     ...HOOKS.map((hook) => `--customize-hook=${hook}`),
@@ -63,7 +63,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     source(mirror, `${SUITE}-updates`),
     source(`${mirror}-security`, `${SUITE}-security`),
   ]
-  // However the build ends, its mounts and processes end with it. Packages that note the host's name get none.
+  // Namespaces clean up the build's mounts and processes on any exit, and hide the host name from packages.
   const apart = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
   const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
   const running = execa('unshare', [...apart, ...named, ...mmdebstrap], {
@@ -90,13 +90,13 @@ function environmentOf({
   added,
   files,
 }: DebianOptions): Record<string, string> {
-  // apt reads only the variables with small letters.
+  // apt reads only lower-case proxy variables.
   const ofApt = Object.entries(proxies).map(([name, value = '']) => [name.toLowerCase(), value])
   return {
     ...Object.fromEntries(ofApt),
     PATH: `/usr/sbin:/usr/bin:/sbin:/bin:${process.env.PATH ?? ''}`,
     LC_ALL: 'C.UTF-8',
-    // The emulator's default processor authenticates pointers, which makes Debian 13's programs several times slower.
+    // QEMU's default CPU emulates pointer authentication, which makes Debian 13's programs several times slower.
     ...(process.arch !== 'arm64' && { QEMU_CPU: 'cortex-a72' }),
     ADDED: added,
     OWN: files ?? '',

@@ -1,5 +1,5 @@
 /**
- * For whoever starts the bundle. V8 keeps up to 48 MiB for new objects, and a daemon that was busy once never gives them back.
- * 12 MiB are enough for it, at the same CPU time. scripts/muster has the same.
+ * The Node.js options for running muster. By default V8 grows its young generation to 48 MiB and never shrinks it. The
+ * daemon needs only 12 MiB, at no extra CPU cost. Keep this in sync with scripts/muster.
  */
 export const NODE_OPTIONS = '--max-semi-space-size=4'

@@ -1,4 +1,4 @@
-/** The Node of a new system: the one that runs here, or the same release for another architecture, from npm. */
+/** Provides Node.js for a new OS image: the running binary if it is suitable, or else the pinned release from npm. */
 import { createHash } from 'node:crypto'
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { DiskError } from '../disk-images/errors.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { type DebianArchitecture, PROCESSORS } from './architectures.ts'
 
-/** As in package-lock.json, which a test compares. */
+/** The pinned Node.js release. A test checks that it matches package-lock.json. */
 export const PINNED_NODE = {
   version: '24.21.0',
   integrity: {
@@ -16,11 +16,11 @@ export const PINNED_NODE = {
   },
 } as const
 
-/** Another release is this computer's own, which may need libraries that the system lacks. */
+/** Whether the running Node.js can be copied. An unpinned release may need libraries that the image lacks. */
 export const hasNodeFor = (arch: DebianArchitecture): boolean =>
   PROCESSORS[arch].node === process.arch && process.versions.node === PINNED_NODE.version
 
-/** @returns the program's path */
+/** Returns the path of a Node.js binary for the architecture, downloading it if necessary. */
 export async function nodeFor(arch: DebianArchitecture, work: string, signal: AbortSignal): Promise<string> {
   if (hasNodeFor(arch)) return process.execPath
   const name = `node-linux-${PROCESSORS[arch].node}`

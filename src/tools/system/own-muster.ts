@@ -1,5 +1,4 @@
-/** Gathers the muster that runs here for a new system, whether it is a package's, npm's or a checkout's. */
-
+/** Copies the running muster into a new OS image, from a system package, the npm package or a checkout. */
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -8,10 +7,10 @@ import { DiskError } from '../disk-images/errors.ts'
 import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
-/** The new system has glibc and the tools, and gets the Node of its own architecture. */
+/** Files that are not copied, because the image has its own glibc, tools and Node.js binary. */
 const LEFT_OUT = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
-/** @param program the file that Node was started with @param prefix becomes /usr */
+/** @param program the running muster entry script @param prefix the directory that becomes /usr in the image */
 export async function placeMuster(program: string, prefix: string, signal: AbortSignal): Promise<void> {
   const installed = prefixOf(program)
   const files = installed === null ? await ofProject(dirname(dirname(program)), signal) : ofPackage(installed)
@@ -45,7 +44,7 @@ async function ofProject(root: string, signal: AbortSignal): Promise<PackageFile
     )
   const script = join(root, 'scripts/bundle.ts')
   if (existsSync(script)) {
-    // Not as root, whose files a person could not replace. But after `sudo npm ci` only root can write into dist.
+    // Build as the owner of dist (or the checkout), so that the user is not left with files owned by root.
     const { uid, gid } = statSync(join(root, 'dist'), { throwIfNoEntry: false }) ?? statSync(root)
     const options = { uid, gid, cwd: root, cancelSignal: signal, reject: false }
     const { failed, stderr } = await execa(process.execPath, [script], options)

@@ -1,10 +1,10 @@
-/** The files of muster's packages that come from a checkout or from npm's package as they are (scripts/build.ts). */
+/** Lists the files that muster's packages take from a checkout or the npm package (see scripts/build.ts). */
 import { globSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { NODE_OPTIONS } from './node-options.ts'
 
 export interface PackageFile {
-  /** Below the prefix. */
+  /** The path relative to the installation prefix. */
   readonly path: string
   readonly bytes: Uint8Array | string
   readonly mode: number
@@ -42,7 +42,7 @@ const PAGES = [
 
 export const LICENCES_PLACE = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'
 
-/** All but Node and the manual pages. @param root has config, docs, and the bundles in dist */
+/** Lists all package files except Node.js and the man pages. @param root the directory with config, docs and dist */
 export function packageFiles(root: string): PackageFile[] {
   const copy = (from: string, path: string, mode = 0o644): PackageFile => ({
     path,
@@ -56,7 +56,7 @@ export function packageFiles(root: string): PackageFile[] {
   const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
     const name = file.slice('config/debian/'.length)
     const mode = statSync(join(root, file)).mode & 0o100 ? 0o755 : 0o644
-    // People's own Dockerfiles copy the initrd's files from share/muster.
+    // Users' Dockerfiles copy the initramfs files from share/muster, so install them there too.
     const places = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
     return places.map((place) => copy(file, `share/muster/${place}`, mode))
   })
