@@ -1,8 +1,8 @@
 #cloud-config
-# User data for cloud-init, the same for all machines, whose image has muster's package. For an image without the
-# package, see `muster user-data`. For Kairos, use kairos/cloud-config.yaml.
+# cloud-init user data for an image that includes the muster package. Use the same file for all machines. For an image
+# without the package, see `muster user-data`. For Kairos, use kairos/cloud-config.yaml.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 users:
   - name: admin

@@ -1,7 +1,7 @@
-# k3s with a datastore outside of the servers. The address contains a password: keep this file 0600, or put the address
-# into a file of its own, which external_db_file names.
+# Runs k3s with an external datastore. The URL contains a password, so give this file mode 0600, or put the URL into a
+# separate file and set external_db_file.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK

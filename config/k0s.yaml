@@ -1,26 +1,26 @@
-# k0s in place of k3s. Servers are its controllers, and agents its workers. You copy no join tokens.
+# Runs k0s instead of k3s. Servers become controllers, and agents become workers. muster handles the join tokens.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
   distribution:
     kind: k0s
-    # Before v1.35.5 the first controller loses its quorum if the second one dies while it joins. If you have machines with
-    # ARMv7, `download` must name their binary too: with `bin` the controllers do not know of them, and choose a load
-    # balancer that does not exist for ARMv7.
+    # Before v1.35.5, the first controller loses quorum if the second fails while joining. If you have ARMv7 machines,
+    # list their binary in `download` instead of using `bin`. Otherwise the controllers do not know about them, and
+    # choose a load balancer that is not available for ARMv7.
     version: v1.36.1+k0s.0
     download:
-      # Checksums of the release's own sha256sums.txt; these are examples.
+      # These checksums are placeholders. Copy the real values from the release's sha256sums.txt.
       amd64:
         url: https://github.com/k0sproject/k0s/releases/download/v1.36.1%2Bk0s.0/k0s-v1.36.1%2Bk0s.0-amd64
         checksum: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
       arm64:
         url: https://github.com/k0sproject/k0s/releases/download/v1.36.1%2Bk0s.0/k0s-v1.36.1%2Bk0s.0-arm64
         checksum: 60303ae22b998861bce3b28f33eec1be758a213c86c93c076dbe9f558c11c752
-    # For controllers, which are workers too. k0s has no flannel, registry, kubevip, external_db and replace_*.
+    # Arguments for controllers, which are also workers. flannel, registry, kubevip, external_db and replace_* need k3s.
     args: ["--enable-metrics-scraper", "--kubelet-extra-args=--max-pods=64"]
-    # For workers.
+    # Settings for workers.
     agent:
       env: {HTTPS_PROXY: "http://proxy.shop-12.example:3128", NO_PROXY: "10.86.0.0/16"}
     rules:

@@ -1,24 +1,24 @@
-# k3s for a fleet: one release for all machines, downloaded once, with its usual settings.
+# Runs one k3s release on all machines, downloads it only once, and shows commonly used settings.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
-  # A person lets new machines in: muster node approve NAME.
+  # An operator must admit each new machine with `muster node approve NAME`.
   admission: approve
   # Any agent may replace a lost server.
   promote: any
   distribution:
     version: v1.33.10+k3s1
     download:
-      # Checksums of the release's own sha256sum-*.txt; these are examples.
+      # These checksums are placeholders. Copy the real values from the release's sha256sum-*.txt.
       amd64:
         url: https://github.com/k3s-io/k3s/releases/download/v1.33.10%2Bk3s1/k3s
         checksum: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
       arm64:
         url: https://github.com/k3s-io/k3s/releases/download/v1.33.10%2Bk3s1/k3s-arm64
         checksum: 60303ae22b998861bce3b28f33eec1be758a213c86c93c076dbe9f558c11c752
-    # Images for machines that reach no registry.
+    # Container images for machines that cannot reach a registry.
     images:
       - url: https://github.com/k3s-io/k3s/releases/download/v1.33.10%2Bk3s1/k3s-airgap-images-amd64.tar.zst
         checksum: fd61a03af4f77d870fc21e05e7e80678095c92d808cfb3b5c279ee04c74aca13

@@ -1,28 +1,28 @@
 #cloud-config
-# An existing cloud-config of Kairos, which muster understands as it is. Use a *core* image with muster in it, such as
-# kairos/Dockerfile makes: in a *standard* image Kairos' own provider acts on the same file, and muster does not start.
-# All machines of a cluster must run muster, because it does not talk to EdgeVPN.
+# muster accepts an existing Kairos cloud-config unchanged. Use a *core* image that includes muster (see
+# kairos/Dockerfile). In a *standard* image, the Kairos provider acts on the same file, and muster does not start. All
+# machines of a cluster must run muster, because muster is not compatible with EdgeVPN.
 #
-# Three things work differently: a cluster of one machine needs a token (kairos-agent says so; make one with
-# `muster token new --expect 1 --network NAME`), and there is neither installing by QR code nor SSH into a machine in
-# recovery mode (`agent.recovery`).
+# There are three differences from Kairos. A single machine also needs a token, which you can create with
+# `muster token new --expect 1 --network NAME`. Installation by QR code is not supported. Neither is SSH access through
+# `agent.recovery`.
 #
-# The token (of `kairosctl generate-token`) is an example that everyone knows. Do not use it.
+# This token from `kairosctl generate-token` is a public example. Do not use it.
 hostname: node-{{ trunc 4 .MachineID }}
 users:
   - {name: kairos, groups: [admin]}
-# For servers. `k3s-agent:` is for agents, and counts only with `enabled: true`.
+# Settings for servers. `k3s-agent:` configures agents, and applies only with `enabled: true`.
 k3s:
   embedded_registry: true
   args: ["--disable=traefik"]
-# An address that moves between the servers. muster does that itself, without kube-vip.
+# A virtual IP address that fails over between the servers. muster implements it without kube-vip.
 kubevip: {eip: 192.0.2.10}
 p2p:
-  # The network's name here.
+  # muster uses this ID as the network name.
   network_id: shop-12
-  # The number of machines on the first day. With EdgeVPN any so many of them start a cluster, so there may be two; with
-  # muster there is one.
+  # The initial number of machines. With EdgeVPN, any group of this size starts a cluster, so two clusters may form.
+  # muster forms a single cluster.
   minimum_nodes: 3
-  # Servers beside the first: three in all.
+  # The number of servers in addition to the first server, so three in total.
   auto: {ha: {enable: true, master_nodes: 2}}
   network_token: "b3RwOgogIGRodDoKICAgIGludGVydmFsOiA5MjIzMzcyMDM2ODU0Nzc1ODA3CiAgICBrZXk6IGFuRXhhbXBsZVRoYXRFdmVyeW9uZUtub3dzRGh0eHh4eHh4eHh4eHh4eHgKICAgIGxlbmd0aDogNDMKICBjcnlwdG86CiAgICBpbnRlcnZhbDogOTIyMzM3MjAzNjg1NDc3NTgwNwogICAga2V5OiBhbkV4YW1wbGVUaGF0RXZlcnlvbmVLbm93c0NyeXB0b3h4eHh4eHh4eHh4CiAgICBsZW5ndGg6IDQzCnJvb206IGFuRXhhbXBsZVRoYXRFdmVyeW9uZUtub3dzUm9vbXh4eHh4eHh4eHh4eHgKcmVuZGV6dm91czogYW5FeGFtcGxlVGhhdEV2ZXJ5b25lS25vd3NSZW5kZXp2b3VzeHh4eHh4eAptZG5zOiBhbkV4YW1wbGVUaGF0RXZlcnlvbmVLbm93c01kbnN4eHh4eHh4eHh4eHh4Cm1heF9tZXNzYWdlX3NpemU6IDIwOTcxNTIwCg=="

@@ -1,6 +1,6 @@
-# Only the mesh: every machine gets a fixed address, and an encrypted path to every other.
+# Runs only the mesh, which gives every machine a fixed IP address and encrypted connections to all other machines.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK

@@ -1,276 +1,281 @@
-# Every key of muster with its default. Only the token is required; this file means the same as minimal.yaml.
+# Lists every configuration key with its default. Only the token is required. This file is equivalent to minimal.yaml.
 #
-# muster reads /etc/muster/*.yaml, /oem and /usr/local/cloud-config with their folders, or what --config or MUSTER_CONFIG
-# name, and merges them in this order: a later file wins, key by key, and a list replaces a list. (Kairos' own blocks are
-# merged as Kairos does it: lists are joined.) Files that differ in token, token_file or expect are refused, because they
-# would lead to different clusters. Flags win over the environment (MUSTER_TOKEN_FILE, MUSTER_STATE, MUSTER_SOCKET), and
-# the environment over files; but MUSTER_TOKEN_FILE beside a token in a file is refused. A machine without any other
-# configuration uses the `muster:` block of cloud-init's user data.
+# muster reads /etc/muster/*.yaml, then /oem and /usr/local/cloud-config recursively, unless --config or MUSTER_CONFIG
+# specifies other files. Later files override earlier files key by key, and lists are replaced. (Lists in Kairos blocks
+# are concatenated, as in Kairos.) Files that disagree on token, token_file or expect are rejected, because they would
+# select different clusters. Flags override the environment (MUSTER_TOKEN_FILE, MUSTER_STATE, MUSTER_SOCKET), which
+# overrides files. Setting both MUSTER_TOKEN_FILE and `token` is an error. A machine without any other configuration
+# uses the `muster:` block of cloud-init's user data.
 #
-# Once there is a cluster, it keeps these settings itself, and editing a machine's file changes none of them: servers,
-# admission, promote, replace_after, failover_after, volume_backups, operators, max_nodes, address, vpn.mode, vpn.cidr, and
-# those of distribution that are not marked "this machine". Change them with `muster config set KEY VALUE`; vpn.mode, vpn.cidr and distribution.kind can
-# never change. All other keys belong to the machine, and take effect when muster restarts there.
+# After the cluster has formed, it stores these settings, and editing a file no longer changes them: servers, admission,
+# promote, replace_after, failover_after, volume_backups, operators, max_nodes, address, vpn.mode, vpn.cidr, and the
+# distribution keys that do not mention "this machine". Change them with `muster config set KEY VALUE`. vpn.mode,
+# vpn.cidr and distribution.kind can never change. All other keys apply to one machine, and take effect when muster
+# restarts there.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  # The secret that makes machines one network. It contains the number of founding machines, and the network's
-  # name. Tokens of EdgeVPN (Kairos) work too.
+  # The network token, which is the secret that all machines share. It contains the initial number of machines and the
+  # network name. EdgeVPN tokens from Kairos also work.
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
-  # Or a file (0600) with the token, relative to this one.
+  # A file (mode 0600) that contains the token, as an alternative to `token`. The path is relative to the configuration
+  # file.
   # token_file: token
 
-  # How many machines you begin with, 1 to 512. All of three, three of four, or four of five must be on to found the cluster.
-  # Later machines join it. Only needed for tokens that do not contain it; otherwise it must be the same.
+  # The initial number of machines, from 1 to 512. Forming the cluster needs 3 of 3, 3 of 4, or 4 of 5 machines, and
+  # more can join later. This key is required only if the token has no number. Otherwise it must match the token.
   expect: 3
 
-  # How many of these machines become servers: 1, 3, 5, 7, or auto: 1 of fewer than 3 machines, 3 of up to 6,
-  # else 5.
+  # The number of servers: 1, 3, 5, 7 or `auto`. `auto` chooses 1 server for up to 2 machines, 3 servers for up to 6
+  # machines, and otherwise 5.
   servers: auto
 
-  # open: whoever has the token may join as an agent. approve: a person lets each one in, `muster node approve NAME`.
+  # With `open`, any machine that has the token can join as an agent. With `approve`, you must admit each machine with
+  # `muster node approve NAME`.
   admission: open
 
-  # Which agents may replace a lost server. founders: the founding machines, and those that a person approved for it.
-  # any: every agent; then whoever may join may come to read the servers' secrets.
+  # Which agents may replace a lost server. `founders` allows the machines that formed the cluster, and machines that
+  # you approved as servers. `any` allows every agent, so any machine that joins may gain access to the servers'
+  # secrets.
   promote: founders
 
-  # A server that is silent for this long is replaced, if another machine can take its place. never: only by a person.
-  # muster waits longer if replaced servers came back before, as they do when machines are switched off every night.
+  # A server that is unreachable for this long is replaced, if another machine is eligible. `never` disables automatic
+  # replacement. muster waits longer if replaced servers have returned before, as with nightly shutdowns.
   replace_after: 900s
 
-  # If a machine is silent for this long, and most servers reach neither muster nor its kubelet there, muster tells
-  # Kubernetes: its pods leave their Services, and those that may move start elsewhere (docs/failover.md). With it, k3s' Ingress
-  # and DNS run on several machines. Up to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
-  # six minutes.
+  # A machine is marked as failed if it is unreachable for this long and a majority of servers can reach neither its
+  # daemon nor its kubelet. Its pods are removed from their Services, and are rescheduled where possible
+  # (docs/failover.md). This key also runs the k3s Ingress and DNS on several machines. The maximum is 5m, and new
+  # clusters use 6s. If the cluster's value is `never` or unset, Kubernetes reschedules the pods after about six
+  # minutes.
   # failover_after: 6s
 
-  # How often restic backs up the volumes on the machines' disks (docs/volumes.md). From 1m to 168h; a new cluster gets 1h.
-  # never, or not set: only `muster volume save` does.
+  # How often restic backs up local volumes (docs/volumes.md), from 1m to 168h. New clusters use 1h. If the cluster's
+  # value is `never` or unset, only `muster volume save` creates backups.
   # volume_backups: 1h
 
-  # Public keys (of `muster operator new`) whose holders may command the cluster from any machine, agents too.
-  # `reader:12D3KooW…` may only look. Up to 16 together.
+  # The public keys (from `muster operator new`) of the operators who may manage the cluster from any machine, including
+  # agents. A key written as `reader:12D3KooW…` has read-only access. The list can hold 16 keys.
   operators: []
 
-  # Maximum number of nodes, up to 4096. Each node has all others as mesh peers; the largest measured mesh had ten.
-  # With a small vpn.cidr the default is the number of its addresses.
+  # The maximum number of nodes, up to 4096. Every node peers with all other nodes, and the largest measured mesh had
+  # ten nodes. If vpn.cidr is small, the default is the number of addresses in that range.
   max_nodes: 1000
 
-  # One address of the LAN, IPv4 or IPv6, for kubectl, browsers and apps. A healthy server has it; if that fails, another
-  # one takes it within seconds (docs/network.md). No machine may have it, and no DHCP server may give it to one.
+  # A virtual IPv4 or IPv6 address on the LAN, for kubectl, browsers and apps. One healthy server holds the address, and
+  # it fails over within seconds (docs/network.md). It must be unused and outside the DHCP range.
   # address: 192.0.2.10
 
   vpn:
-    # wireguard: an encrypted mesh, on which everything else runs. none: the machines' own addresses. Then you must trust
-    # the network between them.
+    # With `wireguard`, cluster traffic runs over an encrypted mesh. With `none`, machines use their own IP addresses,
+    # so you must trust the network between them.
     mode: wireguard
-    # Addresses of the mesh: an IPv4 prefix, /8 to /24, that no network of yours uses, and that does not overlap with the
-    # ranges of pods and services. It can never change.
+    # The IPv4 range of the mesh, from /8 to /24. It must not overlap with your networks or with the pod and service
+    # ranges. It cannot be changed later.
     cidr: 10.86.0.0/16
-    # This machine's interface, and its UDP port. The others learn the port by themselves.
+    # The name and UDP port of this machine's WireGuard interface. Other machines learn the port automatically.
     interface: muster0
     port: 51871
-    # This machine: write the machines' names, such as rack-2.shop-12.muster, into its /etc/hosts, and into CoreDNS for
-    # pods while it leads the cluster.
+    # Whether this machine writes member names such as rack-2.shop-12.muster to its /etc/hosts. While the machine is the
+    # leader, it also publishes the names to pods through CoreDNS.
     names: true
 
   distribution:
-    # What runs on the mesh: k3s or k0s (Kubernetes), etcd, or none. It can never change. The other keys here are for k3s;
-    # k0s.yaml shows which of them work with k0s. Those that are not marked "this machine" belong to the cluster, and every
-    # member can read them.
+    # The software that the cluster runs: k3s, k0s, etcd or none. It cannot be changed later. The other distribution
+    # keys are for k3s, and k0s.yaml shows which of them k0s supports. Keys that do not mention "this machine" are
+    # cluster-wide, and every member can read them.
     kind: k3s
 
-    # The release. Machines that lack it get it from a server, or download the official one (only k3s). Without it each
-    # machine runs the binary that it has, else that of the servers; if none has one, muster's default k3s.
-    # A newer one, applied, is rolled out: servers one by one, then agents.
+    # The k3s or k0s release. Machines fetch it from a server, or download the official release (k3s only). If the key
+    # is unset, each machine uses its installed binary, then the servers' binary, then muster's default k3s release.
+    # Setting a newer version upgrades the servers one at a time, and then the agents.
     # version: v1.33.10+k3s1
 
-    # Your own address and checksum for that version; only valid with it. A checksum is the hash itself, the release's file of
-    # checksums, or that file's lines. One machine downloads it, and the others get it from there. Without a url some
-    # machine must have it. `muster bundle` brings it, and the images below, to sites without internet: offline.yaml. For
-    # the kind etcd this belongs to the machine, and needs no `version`: etcd.yaml.
+    # Custom download URLs and checksums for `version`, which must also be set. A checksum is a hash, the path of a
+    # checksum file, or the lines of that file. One machine downloads the binary and shares it with the others. Without
+    # a URL, some machine must already have it. For offline sites, use `muster bundle` (see offline.yaml). With etcd,
+    # this key is set on each machine and needs no `version` (see etcd.yaml).
     # download: {amd64: {url: "https://get.example/k3s", checksum: sha256sum-amd64.txt}, arm64: {url: "https://get.example/k3s-arm64", checksum: sha256sum-arm64.txt}, arm: {url: "https://get.example/k3s-armhf", checksum: sha256sum-arm.txt}}
-    # This machine: a binary that is there already, and the directory for another one (default: the state directory).
+    # The path of a binary that is already installed on this machine, and the directory for downloaded binaries (by
+    # default the state directory).
     # bin: /usr/local/bin/k3s
     # bin_dir: /usr/local/bin
-    # This machine: where k3s keeps its data (k0s: by default /var/lib/k0s).
+    # The data directory of k3s on this machine. The default for k0s is /var/lib/k0s.
     # data_dir: /var/lib/rancher/k3s
-    # Archives of container images for machines without a registry: url, checksum, and name if that differs.
+    # Container image archives for machines without a registry. Each entry has a url, a checksum and an optional name.
     images: []
-    # What Kubernetes applies as soon as the cluster forms: an address with its checksum, a file beside this one, or the text
-    # itself. `muster app apply FILE` updates it later, without a restart.
+    # Kubernetes manifests to apply when the cluster forms. Each entry is a URL with a checksum, a local file, or inline
+    # content. `muster app apply FILE` updates a manifest later, without a restart.
     # manifests: [{url: "https://get.example/shop.yaml", checksum: "64 hexadecimal digits"}, {file: shop.yaml}, {name: shop, content: "apiVersion: …"}]
 
-    # Arguments and environment of k3s on servers, added to muster's own, or with replace_* instead of them. muster refuses
-    # those that it must set itself: tokens, addresses, who joins whom. Every member can read them, so put secrets into
-    # files of k3s on the servers, such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600).
-    # The default ranges of pods and services are --cluster-cidr=10.42.0.0/16 and --service-cidr=10.43.0.0/16.
-    # With a proxy for images, machines still reach each other directly, and what NO_PROXY names. Earlier releases need the
-    # mesh (vpn.cidr) in it:
+    # Extra k3s arguments and environment variables for servers. With replace_args or replace_env, they replace muster's
+    # defaults. muster rejects the token, address and join options, which it manages. Every member can read these
+    # values, so put secrets into a file on the servers, such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600). The
+    # default ranges are --cluster-cidr=10.42.0.0/16 and --service-cidr=10.43.0.0/16. If you set a proxy for image
+    # pulls, traffic between machines bypasses it. Earlier muster releases need vpn.cidr in NO_PROXY for that:
     #     env: {HTTPS_PROXY: "http://proxy.example:3128", NO_PROXY: "10.86.0.0/16,registry.shop-12.example"}
     args: []
     env: {}
     replace_args: false
     replace_env: false
-    # The same for agents.
+    # Extra k3s arguments and environment variables for agents. These keys work like the keys for servers.
     agent:
       args: []
       env: {}
       replace_args: false
       replace_env: false
 
-    # How pods reach each other. vxlan; host-gw, which does not wrap packets, and with vpn.mode none needs one network
-    # without routers; none, if you install a CNI yourself.
+    # The flannel backend: `vxlan`, `host-gw`, or `none` if you install your own CNI. `host-gw` avoids encapsulation,
+    # but needs a single layer 2 network if vpn.mode is `none`.
     flannel: vxlan
-    # The registry mirror built into k3s: nodes get container images from each other.
+    # Enables the embedded registry mirror of k3s, through which nodes pull container images from each other.
     registry: false
-    # kube-vip also moves an address between the servers, and needs its image. `address` above does without.
+    # Runs kube-vip to provide a virtual IP address. The key `address` does the same without a container image.
     # kubevip: {eip: 192.0.2.10, interface: eth0, mode: manifest, version: v1.2.3, image: ghcr.io/kube-vip/kube-vip}
 
-    # This machine: a datastore outside of the servers. The address contains a password, so this file must be 0600; muster
-    # never shows it. Or a file with the address, relative to this one.
+    # The URL of an external datastore for this machine, or a file that contains the URL (relative to the configuration
+    # file). The URL includes a password, so the file must have mode 0600. muster never displays the URL.
     # external_db: postgres://user:password@db.example/k3s
     # external_db_file: database
 
-    # Labels and taints, by a machine's name (with * and ?) or role. All rules that match are applied; if they contradict,
-    # the last one wins:
+    # Assigns node labels and taints by machine name (with the wildcards * and ?) or by role. All matching rules apply,
+    # and the last rule wins in a conflict:
     #     - {names: ["gpu-*"], labels: {gpu: "true"}, taints: ["gpu=true:NoSchedule"]}
     rules: []
 
-    # This machine: shell commands before k3s starts for the first time, and once it is ready.
+    # Shell commands to run on this machine before k3s first starts, and after k3s is ready.
     hooks:
       before: []
       after: []
 
   origin:
-    # This machine: certificates of a private authority (PEM), trusted for downloads beside the usual ones. Proxies are those
-    # of the daemon's environment, which systemd reads from /etc/default/muster: HTTPS_PROXY, HTTP_PROXY, NO_PROXY.
-    # There MUSTER_K3S_MIRROR names a mirror of k3s' releases, or is `off`.
+    # A PEM file with additional CA certificates to trust for downloads. To use a proxy, set HTTPS_PROXY, HTTP_PROXY and
+    # NO_PROXY in the daemon's environment, which systemd reads from /etc/default/muster. In the same file, set
+    # MUSTER_K3S_MIRROR to the URL of a k3s release mirror, or to `off`.
     # ca_file: /etc/ssl/shop-ca.pem
 
   content:
-    # This machine: the rate limit for images and binaries, both for sending them to other machines and for getting them:
-    # 500kB/s, 10MB/s. No limit by default.
+    # Limits how fast this machine sends and receives images and binaries, such as 500kB/s. The default is no limit.
     # rate: 10MB/s
 
   backups:
-    # This machine: how often the servers back up the datastore, 1m to 720h; 0s: only `muster snapshot save` does. The
-    # default is daily, in clusters that were founded with this release or a later one. One server makes the backup, and the
-    # others copy it. It is encrypted with the network's token.
+    # How often the servers back up the datastore, from 1m to 720h. With 0s, only `muster snapshot save` creates
+    # backups. The default is daily, except in clusters formed by older releases. One server creates each backup, and
+    # the other servers copy it. Backups are encrypted with the network token.
     # every: 24h
-    # The time of day in UTC, if `every` is a day or a part of one.
+    # The time of the backup in UTC. `every` must divide a day evenly, or be a whole number of days.
     # at: 03:00
-    # How many are kept: so many of the schedule, and so many that people made. Up to 3 from before changes are added.
+    # How many scheduled backups to keep, and how many manual backups. Up to 3 backups taken before changes are also
+    # kept.
     keep: 8
-    # Where copies go as well. A folder that you made on a USB disk or NFS share: while that is not mounted the folder is
-    # missing, and muster writes nothing in its place.
+    # An existing directory, such as on a USB disk or NFS share, that receives a copy of each backup. muster never
+    # creates the directory, so nothing is written while the disk or share is not mounted.
     # folder: /mnt/share/backups
-    # A bucket of any S3 provider, https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX; its region, unless the address is
-    # one of AWS; and a file (0600) with its keys, on servers alone: as AWS' tools write it, or aws_access_key_id = … and
-    # aws_secret_access_key = …
+    # An S3 bucket that receives a copy of each backup: https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX. The
+    # region is detected from AWS URLs. Only servers need the credentials file (mode 0600), which uses the AWS format
+    # with aws_access_key_id = … and aws_secret_access_key = …
     # s3: https://s3.example.org/backups/shop-12
     # s3_region: us-east-1
     # s3_credentials_file: /etc/muster/s3-keys
 
   os:
-    # How this machine's operating system is upgraded. auto finds out; or kairos (also with muster's config/grub.cfg),
-    # kairos-agent, rauc, bootc, rpm-ostree, atomic, ostree, flatcar, transactional-update, snap, talos, k3os, ros, exec,
-    # none.
+    # The mechanism that upgrades this machine's operating system. `auto` detects it. The other values are kairos (also
+    # for muster's own image), kairos-agent, rauc, bootc, rpm-ostree, atomic, ostree, flatcar, transactional-update,
+    # snap, talos, k3os, ros, exec and none.
     slots: auto
-    # A program of your own for any other system. docs/systems.md has its contract.
+    # Your own upgrade program, for any other operating system. docs/systems.md describes its interface.
     # exec: /opt/shop/slots
     # This node's address for talosctl.
     # talos_node: 192.0.2.11
-    # Public keys of minisign. If there are any, muster accepts only images that one of them signed. `muster upgrade --help`
-    # says what to sign of a container. Signatures of cosign are not checked.
+    # Trusted minisign public keys. If any key is set, muster accepts only OS images signed with one of these keys.
+    # `muster upgrade --help` explains how to sign a container image. Cosign signatures are not checked.
     keys: []
-    # Shell commands that must all succeed on a healthy machine. An upgrade is kept only then. If one fails, its last output
-    # is shown. The timeout is for each.
+    # Health checks, as shell commands that must all succeed before an upgrade is confirmed. If a command fails, its
+    # last output is shown. The timeout applies to each command.
     #     - curl --fail --silent http://127.0.0.1:8080/healthz
     health: []
     health_timeout: 30s
-    # Before a machine reboots it is drained, within the pods' disruption budgets. If pods are left after this time, it does
-    # not reboot, and the rollout halts. 0s: no draining.
+    # How long to wait for a node to drain before a reboot. Draining respects PodDisruptionBudgets. If pods remain after
+    # this time, the machine does not reboot and the rollout halts. 0s disables draining.
     drain_timeout: 5m
-    # Clusters with one or two servers are away while a server reboots. true allows that for every upgrade that is ordered on
-    # this machine, as --accept-downtime does for one.
+    # A cluster with one or two servers is unavailable while a server reboots. `true` accepts this downtime for every
+    # upgrade started on this machine, like the flag --accept-downtime.
     accept_downtime: false
-    # Some systems update and reboot themselves, several machines at once. `muster status` names what would do so here. With
-    # true muster switches it off; docs/systems.md says how to switch it on again.
+    # Whether muster disables the operating system's automatic reboots, which can take down several machines at once.
+    # `muster status` lists the services concerned, and docs/systems.md explains how to enable them again.
     only_muster_reboots: false
-    # Also take upgrades from kubectl (kubernetes/rollout.yaml) while this machine leads a cluster of k3s or k0s. Whoever may
-    # create that resource may reboot all machines.
+    # Whether this machine accepts upgrades from Rollout resources (kubernetes/rollout.yaml) while it leads a k3s or k0s
+    # cluster. Anyone who can create that resource can reboot all machines.
     kubernetes: true
-    # Where container images come from. A mirror is asked first: a HOST, or HOST/PATH if it has the images below a path. The
-    # password is alone in a file, relative to this one, or in Docker's config.json; ca_file has a private authority's
-    # certificates in PEM. Proxies are those of the daemon's environment. A login is for its host alone, as in k3s'
-    # registries.yaml, so a mirror with a login has an entry of its own.
+    # Registry settings for pulling OS images. A `mirror` (HOST or HOST/PATH) is tried first. `password_file` is
+    # relative to the configuration file, and contains only the password, or is Docker's config.json. `ca_file` holds
+    # private CA certificates in PEM format. Proxies come from the daemon's environment. As in the registries.yaml of
+    # k3s, credentials apply to one host, so a mirror that needs a login has its own entry.
     #     - {host: registry.example.org:5000, username: robot, password_file: registry-password,
     #        mirror: mirror.example.org, ca_file: /etc/ssl/shop-ca.pem}
     #     - {host: mirror.example.org, username: cache, password_file: mirror-password}
     registries: []
 
-  # This machine: an address that gets the events of `muster events`, such as a silent machine or a halted rollout, by POST.
-  # Write it on every machine, because a machine's own problems come from that machine alone. `muster events test` tries it.
-  # The format follows from the address, or is one of these: ntfy, for phones; slack, for Slack, Mattermost, Google Chat and
-  # Discord; json, for programs, signed with the key in the file (0600). {webhook: "https://ntfy.sh/TOPIC"} is enough for a
-  # phone. docs/alerts.md has more.
+  # A webhook that receives events by HTTP POST, such as an unreachable machine or a halted rollout. Set it on every
+  # machine, because each machine reports its own problems, and check it with `muster events test`. The format is
+  # inferred from the URL, or set to `ntfy` (phones), `slack` (Slack, Mattermost, Google Chat, Discord) or `json`
+  # (signed with the key in key_file, mode 0600). For a phone, {webhook: "https://ntfy.sh/TOPIC"} is enough. See
+  # docs/alerts.md.
   # events: {webhook: "https://alerts.example.org/muster", key_file: webhook-key, format: json}
 
   discovery:
-    # Finds machines on the same LAN.
+    # Discovers machines on the same LAN through mDNS.
     mdns: true
-    # Finds machines through any known one: a private DHT among the holders of the token.
+    # Discovers more machines through any known peer, using a private DHT that requires the token.
     dht: true
-    # Where other machines may be: IP, IP:PORT, HOST:PORT, or a multiaddr; without a port 7946. One that is reachable is
-    # enough. The list may name this machine too, so that it can be the same everywhere. Names are resolved for each
+    # Static peer addresses, as IP, IP:PORT, HOST:PORT or a multiaddr. The default port is 7946. One reachable peer is
+    # enough. The list may include this machine, so all machines can use the same list. Host names are resolved for each
     # connection, so dynamic DNS works.
     peers: []
-    # Where machines meet that know no address of each other: multiaddrs with peer IDs, as `muster rendezvous` prints them, or
-    # of the public DHT (docs/network.md). Empty: muster contacts nobody outside.
+    # Rendezvous servers, through which machines on different networks find each other. Use multiaddrs with peer IDs,
+    # from `muster rendezvous` or the public DHT (docs/network.md). If empty, discovery contacts no external host.
     rendezvous: []
-    # The protocol there, for a DHT of your own that is not muster's.
+    # The DHT protocol ID of the rendezvous servers. Change it only if you run your own DHT with other software.
     rendezvous_protocol: /ipfs/kad/1.0.0
 
   page:
-    # This machine: the port of the page for browsers and of the metrics for Prometheus (/metrics), at the machine's address
-    # in the mesh. Whoever reaches it sees the cluster, pods too; nobody can change anything there. 0: off.
+    # The port of the read-only dashboard and the Prometheus metrics (/metrics) on this machine's mesh address. Anyone
+    # who can reach the port, including pods, can see the cluster's status. 0 disables the port.
     port: 7947
-    # More IP addresses, such as this machine's in the LAN; 0.0.0.0 for all.
+    # Additional IP addresses for the dashboard, such as this machine's LAN address, or 0.0.0.0 for all addresses.
     listen: []
 
   remote:
-    # This machine: HTTPS for `muster --cluster NAME` on people's own computers. It answers only holders of keys that the
-    # cluster knows (docs/remote.md). 0: off. If this section is there, the default is 7948.
+    # The HTTPS port for remote management with `muster --cluster NAME`. Clients need a key that the cluster knows
+    # (docs/remote.md). 0 disables the port. If the `remote` section exists, the default is 7948.
     port: 0
-    # IP addresses of this machine.
+    # The IP addresses on which the remote API listens.
     listen: [0.0.0.0, '::']
 
-  # Only these machines (their IDs from `muster status --json`, self.id) may found the cluster: a protection against
-  # strangers who got the token before the cluster formed. Without it, every machine may.
+  # The IDs of the machines that may form the cluster (self.id in `muster status --json`). This protects against a token
+  # that leaks before the cluster has formed. By default, any machine with the token may take part.
   # founders: [12D3KooW…, 12D3KooW…, 12D3KooW…]
 
-  # auto: this machine may become a server. agent: it never does.
+  # With `auto`, this machine may become a server. With `agent`, it never becomes a server.
   role: auto
 
-  # Whether this machine is a good server: prefer, neutral or avoid.
+  # This machine's priority when servers are chosen: prefer, neutral or avoid.
   server_preference: neutral
 
-  # Take part although the state directory does not survive a reboot. Only for labs: such a machine forgets its votes.
+  # Allows a state directory that is lost at reboot. Use this only for tests: the machine forgets its consensus votes.
   allow_ephemeral: false
 
-  # How long to wait for more machines before founding with fewer than expected. The default is 30s with a token that expects
-  # one machine, and 3m if it has a rendezvous as well: a later machine that does not see the first one in time founds a
-  # cluster of its own.
+  # How long to wait for more machines before forming the cluster with fewer than expected. If the token expects one
+  # machine, the default is 30s, or 3m with a rendezvous, because a later machine that does not find the first machine
+  # in time forms its own cluster.
   settle: 10s
 
-  # IP addresses, with :PORT if it is not 7946. Others connect to them by TCP, and send datagrams to relay by UDP.
+  # The IP addresses for peer connections (TCP) and relayed datagrams (UDP). Append :PORT to use a port other than 7946.
   listen: ["0.0.0.0", "::"]
 
-  # What this machine must not forget, on a disk that survives reboots. On Kairos the default is /usr/local/muster.
+  # The state directory, which must be on persistent storage. On Kairos the default is /usr/local/muster.
   state: /var/lib/muster
 
-  # Where the command talks to the daemon.
+  # The Unix socket through which the CLI connects to the daemon.
   socket: /run/muster.sock

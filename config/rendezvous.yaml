@@ -1,8 +1,8 @@
-# Machines in several networks that know no address of each other. They meet at one that all of them reach, which runs
-# `muster rendezvous`; that prints this address. The list is the same on all machines. All of them may be behind routers
-# that let nobody in: docs/network.md.
+# Connects machines on different networks that do not know each other's addresses. They find each other through a host
+# that runs `muster rendezvous`, which prints the address below. Use the same list on all machines. All machines may be
+# behind NAT (see docs/network.md).
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK

@@ -1,7 +1,7 @@
-# Machines in several networks without multicast between them. Name a few that are usually on; the others are learned from
-# these. The list is the same on all machines, also on those in it.
+# Connects machines on networks that have no multicast between them. List a few machines that are usually running,
+# through which the others are discovered. Use the same list on all machines, including the listed machines.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK

@@ -1,17 +1,17 @@
 #!/bin/sh
-# Does for compose.yaml what a person does on their own computer (docs/remote.md), and runs the proxy.
+# Acts as the operator's computer for compose.yaml (see docs/remote.md), and runs the proxy.
 set -eu
 umask 077
 cd /root
 
-# once FILE COMMAND…: keeps what the command prints, whole or not at all, unless the file is there.
+# once FILE COMMAND…: atomically saves the command's output to FILE, unless FILE already exists.
 once() {
   file=$1
   shift
   [ -e "$file" ] || { "$@" >"$file.new" && sync "$file.new" && mv "$file.new" "$file"; }
 }
 
-# wait_for WHAT COMMAND…: repeats the command until it succeeds, and logs each new reason why it does not.
+# wait_for WHAT COMMAND…: retries the command until it succeeds, and logs its output whenever that changes.
 wait_for() {
   echo "waiting for $1"
   shift
@@ -28,7 +28,7 @@ operator_settings() {
   key=$(muster operator new operator.pem) && echo "muster: {operators: [$key]}"
 }
 
-# Any answer will do, also a refusal.
+# Any HTTP response counts as success, including an authentication error.
 api_answers() {
   curl --silent --insecure --noproxy '*' --max-time 5 --output /dev/null "https://$1"
 }
@@ -46,7 +46,7 @@ shop_answers() {
   curl --fail --silent --noproxy '*' --max-time 2 http://127.0.0.1:30080
 }
 
-# The first answer comes before Ingress and DNS run on a second machine. `muster status` tells if they never do.
+# The app responds before Ingress and DNS have a second replica. If this wait times out, `muster status` shows why.
 wait_for_replicas() {
   for _ in $(seq 40); do
     if status=$(muster status) && ! echo "$status" | grep -Eq '^(not up|at risk|no answer) '; then return; fi
@@ -62,7 +62,7 @@ open_shop() {
   touch /mnt/token/formed
   wait_for 'the kubeconfig' kubeconfig
   if [ ! -e applied ]; then
-    # Any sooner, all replicas would start on the first machine.
+    # If the app were applied earlier, all replicas would be scheduled on the first machine.
     wait_for 'three machines' machines_are_ready
     wait_for 'the cluster to take the shop' once applied muster app apply /opt/compose/shop.yaml --yes
     wait_for 'the shop' shop_answers

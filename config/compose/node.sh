@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes a container of compose.yaml enough of a machine for a kubelet, and starts muster.
+# Prepares a container of compose.yaml to run a kubelet, and starts muster.
 set -eu
 
 refuse() {
@@ -21,7 +21,7 @@ check_rights() {
 }
 
 check_memory() {
-  # Of 4 GB, a kernel keeps some for itself.
+  # The threshold is below 4 GB, because MemTotal excludes the memory that the kernel reserves.
   total=$(awk '/^MemTotal/ { print int($2 / 1024) }' /proc/meminfo)
   [ "$total" -ge 3500 ] || refuse "Docker has $total MiB of memory, and three machines need 4 GB. Give it more: in Docker
 Desktop under Settings > Resources, with WSL 2 by memory= in .wslconfig."
@@ -49,13 +49,13 @@ mount() {
   command mount "$@" || refuse "it may not mount file systems. $RIGHTS"
 }
 
-# Of the kernel's settings only those of the container's own network become writable.
+# Makes only the sysctls of the container's own network namespace writable.
 open_network_settings() {
   mount --bind /proc/sys/net /proc/sys/net
   mount -o remount,bind,rw /proc/sys/net
 }
 
-# A kubelet reads the kernel's log, and sets how the whole computer handles panics and memory. It gets copies instead.
+# The kubelet reads the kernel log and changes host-wide panic and memory sysctls, so give it private copies.
 shield_kernel() {
   ln -sf null /dev/kmsg
   for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops \
@@ -70,7 +70,7 @@ open_cgroups() {
     mount -o remount,bind,rw "$hierarchy"
   done
   [ -e /sys/fs/cgroup/cgroup.controllers ] || return 0
-  # In cgroup v2 a group that passes controllers on may have no processes, and a health check can add one at any time.
+  # A v2 cgroup must be empty to delegate controllers. Retry, because a health check can add a process at any time.
   mkdir -p /sys/fs/cgroup/init
   for _ in 1 2 3 4 5; do
     xargs -rn1 </sys/fs/cgroup/cgroup.procs >/sys/fs/cgroup/init/cgroup.procs 2>/dev/null || true
@@ -79,19 +79,19 @@ open_cgroups() {
   refuse "it may not make control groups for pods. $RIGHTS"
 }
 
-# The machine is its volume: its IDs outlive the container, and are not those of the computer. Each start is a boot.
+# Gives the container its own machine ID, which persists in its volume, and a new boot ID at each start.
 take_identity() {
   [ -s /var/lib/uuid ] || { cat /proc/sys/kernel/random/uuid >/var/lib/uuid && sync /var/lib/uuid; }
   tr -d - </var/lib/uuid >/etc/machine-id
   [ ! -e /sys/class/dmi/id/product_uuid ] || mount --bind /var/lib/uuid /sys/class/dmi/id/product_uuid
   cat /proc/sys/kernel/random/uuid >/run/boot_id
   mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
-  # k3s keeps the node's password there.
+  # k3s stores the node password in /etc/rancher.
   mkdir -p /etc/rancher /var/lib/etc-rancher
   mount --bind /var/lib/etc-rancher /etc/rancher
 }
 
-# Docker's name server is on loopback, where pods do not reach it, so k3s would send their questions to a public one.
+# Pods cannot reach Docker's DNS server on loopback. Without a forwarder, k3s would use a public DNS server.
 forward_dns() {
   ip address add 192.0.2.53/32 dev lo
   dnsmasq --listen-address=192.0.2.53 --bind-interfaces --no-hosts --cache-size=0

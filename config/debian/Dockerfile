@@ -1,16 +1,16 @@
-# The system of `muster image build` as a container image, for those who build theirs with Docker. `npm run build`, then
-# in this repository:
+# Builds the OS of `muster image build` as a container image, for users who prefer Docker. Run `npm run build`, and then
+# run this in the repository:
 #
 #     docker build --pull --no-cache -f config/debian/Dockerfile -t registry.example.org/shop/os:v1 dist
 #
-# Without those two options Docker takes last month's packages from its cache. `muster image make` turns the image into a
-# disk for the first day. Later versions come with `muster upgrade`.
+# Without --pull and --no-cache, Docker reuses outdated packages from its cache. Use `muster image make` to create a
+# disk image for the first installation, and `muster upgrade` to roll out later versions.
 #
-# Your own image begins with `FROM registry.example.org/shop/os:v1`. Programs go below /usr, as in
-# `ADD --chmod=755 https://… /usr/bin/k3s`: /usr/local is the machine's own partition.
+# To extend the image, start with `FROM registry.example.org/shop/os:v1`. Install programs in /usr, for example with
+# `ADD --chmod=755 https://… /usr/bin/k3s`, because the machine's data partition hides /usr/local.
 ARG BASE=debian:trixie-slim
 FROM ${BASE}
-# install.sh says what these do.
+# install.sh documents these arguments.
 ARG KERNEL
 ARG VIRTUAL
 COPY muster_*.deb /tmp/

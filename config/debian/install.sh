@@ -1,14 +1,14 @@
 #!/bin/sh
-# Turns a minimal Debian that has muster into a system that boots from slots. `muster image build` and the Dockerfile
-# both run it as root inside the new system, with fresh package lists. It takes from beside itself, in this order:
+# Turns a minimal Debian with muster into an OS that boots from A/B slots. `muster image build` and the Dockerfile run
+# this script as root inside the image, with fresh package lists. It processes these files in its directory, in order:
 #
-#   packages/*.txt     installed together. A line is a dependency as Debian writes it: `a`, `a | b`, `a [amd64]`
+#   packages/*.txt     installed together. Each line uses Debian's dependency syntax: `a`, `a | b`, `a [amd64]`
 #   files/             copied over the root, and initramfs-tools/ to /etc
-#   steps/NN-*.sh      run by their numbers, with `sh -eu`, without network
+#   steps/NN-*.sh      run in numerical order, with `sh -eu`, without network
 #
-# The initrd is made last. Its arguments are more packages. VIRTUAL=yes takes the kernel for virtual machines and leaves
-# out packages/firmware.txt; KERNEL names any other kernel. FILES names a folder that is copied over the root after the
-# steps, with the modes that its files have.
+# The initrd is built last. The script's arguments are additional packages. VIRTUAL=yes selects the kernel for virtual
+# machines and skips packages/firmware.txt. KERNEL selects any other kernel package. FILES is a directory that is copied
+# over the root after the steps, preserving file modes.
 set -eu
 umask 022
 here=$(dirname "$(readlink -f "$0")")
@@ -29,15 +29,15 @@ wanted() {
 	for package in "$@"; do echo "$package"; done
 }
 
-# lay DIRECTORY TARGET. Whatever the umask of the checkout was, all may read the copies, and only root may write them.
+# lay DIRECTORY TARGET: copies a tree, world-readable and writable only by root regardless of the checkout's umask.
 lay() {
 	tar -C "$1" --owner=0 --group=0 --mode=u+rw,go=u-w -c . | tar -C "$2" --keep-directory-symlink -x
 }
 
-# Many packages ask for a new initrd, and each time would take as long as all the rest of their installation.
+# Disable update-initramfs during installation, because many packages trigger it and each run is slow.
 dpkg-divert --quiet --rename --add /usr/sbin/update-initramfs
 ln -s /bin/true /usr/sbin/update-initramfs
-# Later kernels lead the links in /boot to themselves.
+# Make kernel packages maintain their symlinks in /boot.
 echo 'link_in_boot = yes' >/etc/kernel-img.conf
 echo 'step: packages'
 apt-get satisfy --yes --no-install-recommends "$(wanted "$@" | paste -s -d , -)"
@@ -53,7 +53,7 @@ done
 
 [ -z "${FILES:-}" ] ||
 	tar -C "$FILES" --owner=0 --group=0 --mode=go-w -c . | tar -C / --keep-directory-symlink --no-overwrite-dir -x
-# For files/usr/lib/muster/own-files.
+# Record the checksums that /usr/lib/muster/own-files compares at boot.
 mkdir -p /usr/share/muster
 (if [ -n "${FILES:-}" ] && [ -d "$FILES/var" ]; then cd "$FILES" && find var -type f -exec sha256sum --zero {} +; fi) |
 	tr '\0' '\n' | LC_ALL=C sort >/usr/share/muster/own-files.sha256
@@ -65,5 +65,5 @@ update-initramfs -c -k "$version"
 ln -sf "initrd.img-$version" /boot/initrd
 
 rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/*
-# Logs of former boots are kept where there is a directory for them.
+# journald keeps the logs of earlier boots only if this directory exists.
 mkdir /var/log/journal

@@ -1,27 +1,27 @@
-# Volumes with a copy on each of three machines: `muster app apply longhorn.yaml`, then give a claim
-# `storageClassName: longhorn`. Read docs/replicated-data.md first.
+# Installs Longhorn, which replicates each volume to three machines. Run `muster app apply longhorn.yaml`, and then set
+# `storageClassName: longhorn` in a PersistentVolumeClaim. Read docs/replicated-data.md first.
 apiVersion: helm.cattle.io/v1
 kind: HelmChart
 metadata: {name: longhorn, namespace: kube-system}
 spec:
   repo: https://charts.longhorn.io
   chart: longhorn
-  # One minor version at a time, and never back.
+  # Upgrade one minor version at a time, and never downgrade.
   version: 1.12.1
   targetNamespace: longhorn-system
   createNamespace: true
-  # After a failed update k3s would uninstall it.
+  # By default, k3s would uninstall the chart after a failed upgrade.
   failurePolicy: abort
   valuesContent: |
     persistence:
       # local-path stays the default.
       defaultClass: false
-      # With a witness: 2.
+      # Use 2 if one of the three machines is only a witness.
       defaultClassReplicaCount: 3
     defaultSettings:
-      # Without this, a dead machine keeps its volumes.
+      # Without this setting, volumes stay attached to a failed machine.
       nodeDownPodDeletionPolicy: delete-both-statefulset-and-deployment-pod
       upgradeChecker: false
       allowCollectingLonghornUsageMetrics: false
-    # It has no login.
+    # The Longhorn UI is disabled, because it has no authentication.
     longhornUI: {replicas: 0}

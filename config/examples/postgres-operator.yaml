@@ -8,10 +8,10 @@ spec:
   version: 0.29.0
   targetNamespace: cnpg-system
   createNamespace: true
-  # After a failed update k3s would uninstall it.
+  # By default, k3s would uninstall the chart after a failed upgrade.
   failurePolicy: abort
   valuesContent: |
-    # Only the operator promotes a replica, and it may die with the primary's machine.
+    # Run two operators, because failover needs the operator, which may be on the same machine as the primary.
     replicaCount: 2
     affinity:
       podAntiAffinity:
@@ -19,9 +19,9 @@ spec:
           - topologyKey: kubernetes.io/hostname
             labelSelector: {matchLabels: {app.kubernetes.io/name: cloudnative-pg}}
     updateStrategy: {rollingUpdate: {maxUnavailable: 1}}
-    # As short as an election of etcd allows.
+    # This is the shortest lease that survives an etcd leader election.
     additionalArgs: [--leader-lease-duration=11, --leader-renew-deadline=10]
-    # Each asks its own machine's API. Through the Service it may wait 45 s for a dead server.
+    # Each pod uses its own node's API server. Through the Service, it may wait 45 s for a failed server.
     nodeSelector: {node-role.kubernetes.io/control-plane: 'true'}
     additionalEnv:
       - {name: KUBERNETES_SERVICE_HOST, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}

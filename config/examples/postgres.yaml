@@ -1,5 +1,5 @@
-# A PostgreSQL that outlives any one of three servers, and loses no confirmed row. Apply postgres-operator.yaml first.
-# Apps connect to books-rw, with the password in the Secret books-app. See docs/replicated-data.md.
+# PostgreSQL that survives the loss of any one of three servers without losing commits. Apply postgres-operator.yaml
+# first. Apps connect to books-rw, with the password in the Secret books-app. See docs/replicated-data.md.
 apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
 metadata: {name: books, namespace: default}
@@ -14,18 +14,18 @@ spec:
     podAntiAffinityType: required
     nodeSelector: {node-role.kubernetes.io/control-plane: 'true'}
   postgresql:
-    # A commit is on two machines, and no replica is promoted that may lack one.
+    # Each commit is stored on two machines, and a replica that may be missing commits is never promoted.
     synchronous: {method: any, number: 1, dataDurability: required, failoverQuorum: true}
-    # The new primary confirms nothing until the other replica has found it.
+    # Reconnect quickly, because a new primary cannot commit until the other replica has connected.
     parameters: {wal_retrieve_retry_interval: 500ms}
-  # Else the operator may wait 30 s for an answer of the dead primary.
+  # Without this annotation, the operator may wait 30 s for a response from the failed primary.
   inheritedMetadata:
     annotations: {muster.dev/end-when-lost: 'true'}
   # The new primary waits this long for the old one, which cannot confirm a commit alone anyway.
   primaryLease: {leaseDurationSeconds: 3, renewDeadlineSeconds: 2, retryPeriodSeconds: 1}
   # An idle client would hold up `muster shutdown` for three minutes.
   smartShutdownTimeout: 5
-  # Each asks its own machine's API. Through the Service it may wait 45 s for a dead server.
+  # Each pod uses its own node's API server. Through the Service, it may wait 45 s for a failed server.
   env:
     - {name: KUBERNETES_SERVICE_HOST, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
     - {name: KUBERNETES_SERVICE_PORT, value: '6443'}

@@ -1,5 +1,5 @@
-# An app that outlives its machine: `muster app apply shop.yaml`, then open the cluster's shared address.
-# docs/apps.md says what each part is for. Put your own image in the place of busybox.
+# An example app that survives a machine failure. Run `muster app apply shop.yaml`, and then open the cluster's shared
+# address. docs/apps.md explains each part. Replace busybox with your own image.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: shop, namespace: default}
@@ -18,7 +18,7 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
-      # On different machines, if there are enough.
+      # Spread the replicas across machines where possible.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -29,12 +29,12 @@ spec:
         - name: web
           image: docker.io/library/busybox:1.37.0
           command: [busybox, sh, -c, 'trap exit TERM; busybox httpd -f -p 8080 -h /www & wait']
-          # Requests come only once it answers.
+          # The pod receives requests only after this probe succeeds.
           readinessProbe:
             httpGet: {path: /, port: 8080}
             periodSeconds: 2
             timeoutSeconds: 2
-          # Before a reboot it goes on answering until the Ingress has heard that it leaves.
+          # Keep serving during shutdown until the Ingress has removed the pod from its endpoints.
           lifecycle:
             preStop:
               exec: {command: [busybox, sleep, '5']}
@@ -46,7 +46,7 @@ spec:
         - name: pages
           configMap: {name: shop}
 ---
-# A drain takes one replica at a time, even where all are on one machine.
+# A drain evicts one replica at a time, even if all replicas are on the same machine.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: shop, namespace: default}

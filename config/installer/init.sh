@@ -1,10 +1,10 @@
 #!/bin/busybox sh
-# A machine that installs itself: this is the only program of a small Linux that `muster image stick` or `muster image
-# serve` starts there. It copies the disk image onto the machine's disk and reboots.
+# The init process of the installer that `muster image stick` and `muster image serve` boot. It copies the disk image to
+# the machine's disk and reboots.
 #
-# A disk is blank where its first and its last mebibyte are zeros. The image's first mebibyte, with the partition table,
-# is written last: until then the disk counts as blank, so an installation that the power cut ended begins again.
-# Nothing else is written unasked. Where there is something on any disk, a person says yes, or names the machine.
+# A disk is blank if its first and last MiB are zeros. The partition table is written last, so an installation that a
+# power failure interrupts leaves the disk blank and starts again. If any disk contains data, nothing is written until
+# the user confirms or lists the machine in --wipe.
 /bin/busybox mkdir -p /proc /sys /dev /tmp
 /bin/busybox --install -s /bin
 export PATH=/bin
@@ -14,13 +14,13 @@ mount -t devtmpfs dev /dev
 set -f
 
 MIB=1048576
-# Of the partition that holds the image on a stick.
+# The GPT name of the partition that holds the image on a USB stick.
 STICK=muster-image
-# How long a machine that booted from the network waits for a person, in seconds. It may be somebody's desktop.
+# The prompt timeout in seconds after a network boot. The machine may be an unrelated desktop, so it must not hang.
 PATIENCE=300
-# The image's size in MiB, the ID in its partition table, the byte at which its EFI partition begins, and the mark of this
-# stick or this run of the server. It comes with the initrd, as /boot-entry, /pieces and /ends do.
-# Pieces are lines of "where, how much, SHA-256 or 0 for zeros, where on the stick", all in MiB.
+# /image sets the image's size in MiB, its disk GUID, the byte offset of its EFI partition, and a mark that identifies
+# this USB stick or server run. The initrd also contains /boot-entry, and the chunk lists /pieces and /ends. Each chunk
+# is a line with offset, size, SHA-256 (0 for zeros) and offset on the USB stick. Units are MiB.
 . /image
 server='' named='' booted_by=''
 for word in $(cat /proc/cmdline); do
@@ -31,13 +31,13 @@ for word in $(cat /proc/cmdline); do
 	esac
 done
 
-# All that the kernel writes to: the monitor, and a serial line.
+# Lists the active kernel consoles, such as the monitor and a serial port.
 screens() { cat /sys/class/tty/console/active; }
 say() {
 	for screen in $(screens); do echo "$*" >"/dev/$screen"; done 2>/dev/null
 }
 
-# request PATH [OPTION...]: prints what the computer that serves answers. It may be gone: the machine goes on without.
+# request PATH [OPTION...]: prints the response of `muster image serve`. An unreachable server is not fatal.
 request() {
 	[ -n "$server" ] || return 0
 	url=$server/$1
@@ -47,19 +47,19 @@ request() {
 # report STATE TEXT
 report() { request "machines/$card/$1" --post-data "$2" >/dev/null; }
 
-# tell STATE TEXT: on both.
+# tell STATE TEXT: shows the text on the consoles, and reports it to the server.
 tell() {
 	say "$2"
 	report "$1" "$2"
 }
 
-# Has firmware with UEFI boot the new disk next, and later where nothing else boots. Others have no such list.
+# Sets the UEFI BootNext variable to the new disk, and appends the disk to BootOrder. Fails on BIOS machines.
 boot_next() {
 	variables=/sys/firmware/efi/efivars
 	[ -d /sys/firmware/efi ] || return 1
 	modprobe efivarfs 2>/dev/null
 	mount -t efivarfs efivarfs $variables 2>/dev/null
-	# An entry has four hexadecimal digits, and lists have its number with the last byte first: UM.
+	# The entry number 0x4D55 is stored little-endian in BootOrder and BootNext, which is "UM" in ASCII.
 	of=8be4df61-93ca-11d2-aa0d-00e098032b8c
 	cat /boot-entry >"$variables/Boot4D55-$of" || return 1
 	if ! grep -q UM "$variables/BootOrder-$of"; then
@@ -75,8 +75,8 @@ start_again() {
 	sleep 60
 }
 
-# Drivers for what the machine has. Some of them find more devices, such as the disks of a controller. Those may come when
-# this is over: so their own drivers are there before them.
+# Loads drivers in several rounds, because a driver can reveal more devices. The disk drivers are always loaded, because
+# disks may appear after the last round.
 load_drivers() {
 	devices=
 	for round in 1 2 3 4 5 6; do
@@ -88,7 +88,7 @@ load_drivers() {
 	done
 }
 
-# The card that the firmware booted from, or else the first one with a cable: people know a machine by its address.
+# Sets `card` to the MAC address that identifies this machine: that of the boot interface, or of the first interface.
 find_card() {
 	card=$(echo "$booted_by" | tr A-F a-f)
 	for path in $(set +f; echo /sys/class/net/*); do
@@ -99,7 +99,7 @@ find_card() {
 	[ -n "$card" ] || card=unknown
 }
 
-# What udhcpc calls with what it was given.
+# udhcpc runs this script to apply a DHCP lease.
 cat >/lease <<'END'
 #!/bin/busybox sh
 case $1 in
@@ -119,7 +119,7 @@ has_card() {
 	return 1
 }
 
-# An address by DHCP, on whichever card leads to the server.
+# Tries DHCP on each connected interface until the server is reachable.
 connect() {
 	for try in 1 2 3 4 5 6 7 8 9 10; do
 		for path in $(set +f; echo /sys/class/net/*); do
@@ -142,22 +142,22 @@ find_stick() {
 	[ -n "$stick" ]
 }
 
-# The machine's own disks: no sticks, no card readers, nothing that a kernel makes up.
+# Lists the internal disks, excluding USB devices, empty card readers and virtual block devices.
 own_disks() {
 	for path in $(set +f; echo /sys/block/*); do
 		[ -e "$path/device" ] || continue
-		# Of an NVMe drive that may have several controllers Linux also lists each path, as nvme0c0n1, without a node in /dev.
+		# Skip hidden NVMe multipath entries such as nvme0c0n1, which have no node in /dev.
 		[ "$(cat "$path/hidden" 2>/dev/null)" != 1 ] || continue
 		case $(readlink -f "$path") in */usb*) continue ;; esac
 		case $path in */sr* | */fd* | *boot[0-9] | *rpmb) continue ;; esac
-		# Removable disks count: Linux before 6.10 calls a disk so whose SATA port is marked as external, as those of some bays are.
+		# Include removable disks, because Linux before 6.10 marks disks on external SATA ports (some drive bays) as such.
 		[ "$(cat "$path/size")" -gt 0 ] && [ "$(cat "$path/ro")" = 0 ] || continue
 		! (set +f; grep -q "^PARTNAME=$STICK\$" "$path"/*/uevent 2>/dev/null) || continue
 		echo "${path##*/}"
 	done
 }
 
-# Some disks come seconds after the others, and what is on them counts, too.
+# Waits until the list of disks is stable, because a disk that appears late may contain data.
 wait_for_disks() {
 	found='' quiet=0
 	for try in $(seq 30); do
@@ -171,13 +171,13 @@ wait_for_disks() {
 }
 
 bytes_of() { echo $(($(cat "/sys/block/$1/size") * 512)); }
-# The lowest is taken first. A disk with muster's system comes before the fastest: partitions are found by their labels,
-# so a machine cannot have two.
+# Ranks a disk for installation, lowest first. An existing muster disk beats the fastest disk, because partitions are
+# found by label and so a machine cannot have two installations.
 rank_of() {
 	if has_slots "$1"; then echo 0 && return; fi
 	case $1 in nvme*) echo 1 ;; mmcblk*) echo 4 ;; *) echo $((2 + $(cat "/sys/block/$1/queue/rotational"))) ;; esac
 }
-# A SATA disk has only the page of SCSI, which begins with four bytes of its own, and whose size in sysfs is 0.
+# Prints a disk's serial number. SATA disks have only SCSI VPD page 0x80, with a 4-byte header and size 0 in sysfs.
 serial_of() {
 	for file in serial:1 device/serial:1 device/vpd_pg80:5; do
 		serial=$(cat "/sys/block/$1/${file%:*}" 2>/dev/null | tail -c "+${file#*:}" | tr -cd '[:alnum:]_-')
@@ -190,21 +190,21 @@ about() { echo "$1 ($(size_text "$(bytes_of "$1")")$(serial_of "$1" | sed 's/^./
 
 hex_at() { dd if="/dev/$1" bs="$3" iflag=skip_bytes skip="$2" count=1 2>/dev/null | xxd -p -c "${4:-256}"; }
 text_at() { dd if="/dev/$1" bs="$3" iflag=skip_bytes skip="$2" count=1 2>/dev/null | tr -cd '[:alnum:] ._-'; }
-# put DISK BYTE [OPERAND...]: writes what it is given. Without the node dd would make a plain file, and the check would read that.
+# put DISK BYTE [OPERAND...]: writes to the disk at an offset. Requires a block device, or dd would create a file.
 put() {
 	node=/dev/$1 seek=$2
 	shift 2
 	[ -b "$node" ] && dd of="$node" bs=$MIB oflag=seek_bytes seek="$seek" conv=notrunc,fsync "$@" 2>/dev/null
 }
 
-# Whether a mebibyte is zeros: one that cannot be read is not.
+# Whether the MiB at an offset is all zeros. Unreadable data does not count as zeros.
 is_zero() { dd if="/dev/$1" bs=$MIB iflag=skip_bytes skip="$2" count=1 2>/dev/null | cmp -s -n $MIB - /dev/zero; }
 is_blank() { is_zero "$1" 0 && is_zero "$1" $(($(bytes_of "$1") - MIB)); }
 make_blank() { put "$1" 0 if=/dev/zero count=1 && put "$1" $(($(bytes_of "$1") - MIB)) if=/dev/zero count=1; }
-# The ID in the partition table, which a copy has from its image.
+# Whether the disk has the same GPT disk GUID as the image.
 is_installed() { [ "$(hex_at "$1" 568 16)" = "$image_id" ]; }
-# A copy gets the mark as the volume ID of its EFI partition, where GRUB can see it, too. So --wipe installs a machine once,
-# and not at each boot. FAT32 has that ID at byte 67 of its first sector, and of the copy in its seventh.
+# The installer writes its mark as the EFI partition's volume ID, which GRUB can read, so that --wipe reinstalls only
+# once. FAT32 stores the ID at byte 67 of the boot sector, and of its backup in sector 6.
 is_marked() { [ "$(hex_at "$1" $((efi_at + 67)) 4)" = "$mark" ]; }
 put_mark() {
 	for sector in 0 6; do echo "$mark" | xxd -r -p | put "$1" $((efi_at + sector * 512 + 67)) || return 1; done
@@ -215,11 +215,11 @@ partitions_of() {
 		[ ! -e "$part/partition" ] || echo "${part##*/}"
 	done
 }
-# What a person knows a partition or a disk by; nothing if it is unknown.
+# Prints the file system or volume type of a partition or disk, or nothing if the type is unknown.
 content_of() {
 	if [ "$(hex_at "$1" 1080 2)" = 53ef ]; then echo ext4 $(text_at "$1" 1144 16) && return; fi
 	if [ "$(hex_at "$1" 4096 4)" = fc4e2ba9 ]; then echo RAID && return; fi
-	# Where, what stands there, and its name.
+	# Each entry is OFFSET:MAGIC:NAME.
 	for known in 3:NTFS:NTFS 3:-FVE-FS-:BitLocker 3:EXFAT:exFAT 82:FAT32:FAT32 54:FAT:FAT 0:XFSB:xfs 0:LUKS:LUKS \
 		0:bluestore:Ceph 536:LVM2:LVM 65600:_BHRfS_M:btrfs 4086:SWAPSPACE2:swap; do
 		magic=${known#*:}
@@ -233,13 +233,13 @@ has_slots() {
 	done
 	return 1
 }
-# Whether GPT has an EFI partition, or MBR an active one of Windows' type. NTFS without either is somebody's data.
+# Whether the disk has an EFI partition (GPT) or an active Windows partition (MBR). Otherwise NTFS means a data disk.
 is_bootable() {
 	hex_at "$1" 1024 16384 128 | grep -q ^28732ac11ff8d211ba4b00a0c93ec93b || hex_at "$1" 446 64 16 | grep -q ^80......07
 }
 joined() { sed '/^$/d' | sed '$!s/$/, /' | tr -d '\n'; }
 
-# All that is on a disk, for those who want to be sure.
+# Describes every partition of a disk, for the details of the confirmation prompt.
 describe() {
 	parts=$(for part in $(partitions_of "$1"); do
 		name=$(sed -n 's/^PARTNAME=//p' "/sys/block/$1/$part/uevent" | tr -cd '[:alnum:] ._-')
@@ -248,7 +248,7 @@ describe() {
 	[ -n "$parts" ] || parts=$(content_of "$1")
 	echo "${parts:-no partitions, but not zeros}"
 }
-# The same in a few words. Windows stands only for its own partitions, so a second system is named beside it.
+# Summarises a disk's contents. "Windows" covers only NTFS, BitLocker and FAT, so a dual-boot system is listed too.
 summary_of() {
 	if has_slots "$1"; then echo 'A system of muster or Kairos' && return; fi
 	contents=$(for part in $(partitions_of "$1"); do content_of "$part"; done | awk '!seen[$0]++')
@@ -260,7 +260,7 @@ summary_of() {
 	echo "${contents:-Unknown data}" | joined
 }
 
-# Whether a person named this word: the address of a card, or the serial number of a disk.
+# Whether --wipe lists this MAC address or disk serial number.
 is_named() { [ -n "$1" ] && echo ",$named," | grep -qiF ",$1,"; }
 is_machine_named() {
 	for path in $(set +f; echo /sys/class/net/*); do
@@ -269,10 +269,10 @@ is_machine_named() {
 	return 1
 }
 
-# Sets `disk` to the one that gets the system: the one that a person named, or else the fastest that is large enough (NVMe,
-# other SSDs, turning disks, cards), and of two alike the smaller. Otherwise `state` and `why` say what is in the way.
-# Who names the machine has read of the disk that was `offered`, and of none that came later. Who says yes has `agreed` to
-# one question, word for word. After a no that disk is `declined`, and the next one is offered.
+# Sets `disk` to the target: the disk listed in --wipe, or else the fastest that is large enough (NVMe, SSD, HDD, MMC),
+# preferring the smaller of two equals. On failure, `state` and `why` give the reason. --wipe with a MAC address applies
+# to the disk that was `offered`, not to disks that appeared later. A yes applies only to the exact prompt stored in
+# `agreed`. A no adds the disk to `declined`, and the next disk is offered.
 offered='' agreed='' declined=''
 choose() {
 	disk='' named_disk='' copy='' used='' largest=0
@@ -309,7 +309,7 @@ choose() {
 }
 is_among() { case " $2 " in *" $1 "*) ;; *) return 1 ;; esac; }
 
-# Puts into words what installing on `disk` would cost: as a `question` with its `details`, and as `why` where nobody is asked.
+# Describes what installing on `disk` would erase. Sets `question` and `details`, and `why` for non-interactive use.
 offer() {
 	state=asks offered=$disk
 	[ "$card" = unknown ] && option="--wipe $(serial_of "$disk")" || option="--wipe $card"
@@ -330,7 +330,7 @@ offer() {
 	fi
 }
 
-# take ANSWER: to the question that is open. Succeeds if there is a disk to install on now.
+# take ANSWER: applies the answer to the pending prompt. Succeeds if a target disk has now been chosen.
 take() {
 	case $1 in
 	yes) agreed=$question ;;
@@ -339,7 +339,7 @@ take() {
 	choose
 }
 
-# prompt TEXT: prints the first line that is typed at any screen. Keys from before, for the firmware's menu, are no answer.
+# prompt TEXT: prints the first line typed at any console. Earlier keystrokes, meant for the firmware, are discarded.
 prompt() {
 	rm -f /tmp/typed
 	readers=''
@@ -357,7 +357,7 @@ prompt() {
 	tr -d ' \r' </tmp/typed | tr A-Z a-z
 }
 
-# From a stick. It waits for ever: the next boot would only lead here again.
+# Prompts at the console after a USB boot. There is no timeout, because a reboot would return to the same prompt.
 ask_at_screen() {
 	while :; do
 		say ''
@@ -380,10 +380,10 @@ ask_at_screen() {
 }
 
 seconds() { cut -d . -f 1 /proc/uptime; }
-# From the network. The server answers yes, no, wait, or nobody if it has no terminal. It may also be started again, with
-# --wipe. Without a yes the machine boots what it has.
+# Prompts through the server after a network boot. The reply is yes, no, wait, or nobody (no terminal). The server may
+# also be restarted with --wipe. Without confirmation, the machine boots its existing system.
 ask_server() {
-	# GRUB sent it here only because other machines are named, and its cluster is waiting for it.
+	# An installed machine gets here only because --wipe lists other machines. Reboot at once, as its cluster needs it.
 	for each in $(own_disks); do
 		has_slots "$each" || continue
 		tell "$state" "$why"
@@ -425,7 +425,7 @@ ask_server() {
 	start_again
 }
 
-# fetch WHERE SIZE SHA256 PLACE: a piece of the image, as /piece, and only if it is right.
+# fetch WHERE SIZE SHA256 PLACE: saves a chunk of the image as /piece, and verifies its checksum.
 fetch() {
 	for try in 1 2 3 4 5; do
 		if [ -n "$server" ]; then
@@ -451,7 +451,7 @@ fail() {
 	start_again
 }
 
-# write_all FILE: writes its pieces, one after the other, each to the end.
+# write_all FILE: writes the chunks listed in FILE in order, and syncs each chunk.
 write_all() {
 	while read -r at size sum place; do
 		if [ "$sum" = 0 ]; then
@@ -464,7 +464,7 @@ write_all() {
 	done <"$1"
 }
 
-# verify FILE: reads them back from the disk itself.
+# verify FILE: drops the page cache, and verifies the listed chunks by reading them from the disk.
 verify() {
 	echo 3 >/proc/sys/vm/drop_caches
 	while read -r at size sum place; do

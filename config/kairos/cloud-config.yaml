@@ -1,7 +1,7 @@
 #cloud-config
-# For machines that boot an image made by the Dockerfile beside this file, the same for all of them.
+# The cloud-config for an image built from the Dockerfile in this directory. Use the same file for all machines.
 #
-# The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
+# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12
 install: {auto: true, device: auto, reboot: true}
 hostname: node-{{ trunc 4 .MachineID }}

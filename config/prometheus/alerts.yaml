@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. Every member reports the whole cluster, so one that still answers is enough. Give each cluster
-# a `job` of its own, or a healthy one hides the alerts of another.
+# Alerting rules for Prometheus. Every member reports on the whole cluster, so one reachable member is enough. Use a
+# separate `job` for each cluster. Otherwise a healthy cluster hides the alerts of another cluster.
 groups:
   - name: muster
     rules:

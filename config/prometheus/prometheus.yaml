@@ -1,5 +1,5 @@
-# For a Prometheus on any member of the cluster, or on a machine that reaches the mesh. Every member has metrics at
-# http://ADDRESS:7947/metrics, as seen from there. `muster status` shows the addresses.
+# Configures a Prometheus that runs on a cluster member, or on a machine that can reach the mesh. Every member serves
+# metrics at http://ADDRESS:7947/metrics. `muster status` shows the addresses.
 global:
   scrape_interval: 30s
 rule_files:
