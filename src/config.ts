@@ -108,64 +108,64 @@ function read(inputs: ConfigInputs, needsToken: true): NodeConfig
 function read(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
 function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
   const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
-  const faults: ConfigIssue[] = []
-  const foundingFaults: ConfigIssue[] = []
+  const errors: ConfigIssue[] = []
+  const bootstrapErrors: ConfigIssue[] = []
   const warnings: HostProblem[] = []
   const advice: HostProblem[] = []
-  const brought: LocalManifest[] = []
+  const localManifests: LocalManifest[] = []
 
   const texts = new Map<string, string>()
   const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
-  const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, faults, texts)
-  const isPartial = faults.length > 0
+  const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, errors, texts)
+  const isPartial = errors.length > 0
   // If no file is readable, report only that error instead of one error for each missing setting.
   if (documents.length === 0 && isPartial)
-    throw new ConfigError(faults.map((fault) => explained(fault, texts)))
-  const blocks = documents.flatMap((document) => readMusterBlock(document, faults) ?? [])
-  const muster = mergeBlocks(blocks, isPartial, faults)
+    throw new ConfigError(errors.map((error) => withPasteHint(error, texts)))
+  const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
+  const muster = mergeBlocks(blocks, isPartial, errors)
   const hasTokenFile = tokenFile !== undefined || muster.isNamed('token_file')
   const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
-  const kairos = readKairosBlocks(documents, isNamed, faults)
+  const kairos = readKairosBlocks(documents, isNamed, errors)
 
   const hasToken =
     isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
   const skipsToken = !needsToken && !hasToken
-  const text = skipsToken ? null : tokenText(tokenFile, documents, muster, kairos, faults, warnings)
+  const text = skipsToken ? null : tokenText(tokenFile, documents, muster, kairos, errors, warnings)
   if (text === null && files.length === 0 && !env.MUSTER_CONFIG)
-    faults.push(...ignoredUserData(root, documents))
-  const token = text === null ? null : readToken(text, kairos, faults, warnings)
+    errors.push(...ignoredUserData(root, documents))
+  const token = text === null ? null : readToken(text, kairos, errors, warnings)
   warnings.push(...publicFileWarnings(documents, blocks, kairos))
   warnings.push(...documents.flatMap(templateWarnings))
   warnings.push(...publicDatabaseWarnings(documents, muster, kairos))
-  const isTold = existsSync(join(root, KAIROS_CLOUD_CONFIG))
-  for (const fault of isTold ? [] : documents.flatMap((document) => remoteConfig(document) ?? [])) {
-    const message = `${locationText(fault)}: ${fault.message}`
-    warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: fault.hint })
+  const hasKairosConfig = existsSync(join(root, KAIROS_CLOUD_CONFIG))
+  for (const error of hasKairosConfig ? [] : documents.flatMap((document) => remoteConfig(document) ?? [])) {
+    const message = `${locationText(error)}: ${error.message}`
+    warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
   }
   const beside = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
-  foundingFaults.push(...beside)
+  bootstrapErrors.push(...beside)
   const settingsInputs = {
     muster,
     kairos,
     text,
     token,
-    faults,
-    foundingFaults,
+    errors,
+    bootstrapErrors,
     warnings,
     advice,
-    brought,
+    localManifests,
     inImage,
   }
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
-  const host = readHostSettings({ flags, env, root, muster, kairos, faults, warnings })
+  const host = readHostSettings({ flags, env, root, muster, kairos, errors, warnings })
 
-  const here = faults.filter((fault) => !isForOthers || !isAbsence(fault))
-  if (!mayBeMember || here.length > 0) here.push(...foundingFaults)
-  if (here.length === 0 && cluster !== null)
-    return { cluster, token: null, unsaid: unsetSettings(muster, kairos), manifests: brought, advice }
-  if (here.length > 0 || token === null || settings === null) {
-    throw new ConfigError(inOrder(here).map((fault) => explained(fault, texts)))
+  const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
+  if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
+  if (fatalErrors.length === 0 && cluster !== null)
+    return { cluster, token: null, unsaid: unsetSettings(muster, kairos), manifests: localManifests, advice }
+  if (fatalErrors.length > 0 || token === null || settings === null) {
+    throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
   }
   return {
     token: token.token,
@@ -174,20 +174,20 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     ...host,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
-    newcomerErrors: inOrder(settings.pin === null ? foundingFaults : beside).map((fault) =>
-      explained(fault, texts),
+    newcomerErrors: sortedByLocation(settings.pin === null ? bootstrapErrors : beside).map((error) =>
+      withPasteHint(error, texts),
     ),
-    manifests: brought,
+    manifests: localManifests,
     // If a manifest is missing or invalid, the local manifest list cannot be compared with the cluster's list.
     unsaid: [
       ...unsetSettings(muster, kairos),
-      ...(foundingFaults.some(isOfManifest) ? ['k3s.manifests'] : []),
+      ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),
     ],
     sources: documents.map(({ file }) => file),
   }
 }
 
-const isOfManifest = ({ key }: ConfigIssue): boolean =>
+const isManifestError = ({ key }: ConfigIssue): boolean =>
   key?.startsWith('muster.distribution.manifests') === true
 
 /** Switches to the token as an earlier release parsed it, if the cluster was formed with that token. */
@@ -197,23 +197,23 @@ export function asBootstrapped(config: NodeConfig, networkId: string | null): No
   return { ...config, token, settings: { ...config.settings, networkId: deriveKeys(token).networkId } }
 }
 
-function inOrder(faults: readonly ConfigIssue[]): ConfigIssue[] {
-  const files = [...new Set(faults.map(({ file }) => file))]
+function sortedByLocation(errors: readonly ConfigIssue[]): ConfigIssue[] {
+  const files = [...new Set(errors.map(({ file }) => file))]
   const rank = (file: string | null): number => (file === null ? files.length : files.indexOf(file))
-  return faults.toSorted((a, b) => rank(a.file) - rank(b.file) || (a.line ?? 0) - (b.line ?? 0))
+  return errors.toSorted((a, b) => rank(a.file) - rank(b.file) || (a.line ?? 0) - (b.line ?? 0))
 }
 
 /** Adds a hint about copy-and-paste mistakes. The cause of a YAML syntax error may be on an adjacent line. */
-function explained(fault: ConfigIssue, texts: ReadonlyMap<string, string>): ConfigIssue {
-  const { file, line, key, hint } = fault
+function withPasteHint(error: ConfigIssue, texts: ReadonlyMap<string, string>): ConfigIssue {
+  const { file, line, key, hint } = error
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')
-  if (lines === undefined || line === null) return fault
-  const isOfFile = key === null || key === 'muster'
-  const [own = '', ...beside] = [line, ...(isOfFile ? [line + 1, line - 1] : [])].map(
+  if (lines === undefined || line === null) return error
+  const isFileError = key === null || key === 'muster'
+  const [own = '', ...beside] = [line, ...(isFileError ? [line + 1, line - 1] : [])].map(
     (number) => lines[number - 1]?.replace(/\s#.*$/, '') ?? '',
   )
   const why = lookalike(own) ?? [own, ...beside].map(stray).find((each) => each !== null)
-  return why == null ? fault : { ...fault, hint: `${why}; if that does not help: ${hint}` }
+  return why == null ? error : { ...error, hint: `${why}; if that does not help: ${hint}` }
 }
 
 /** Finds the token's text. The environment overrides files, and `muster:` overrides the Kairos blocks. */
@@ -222,7 +222,7 @@ function tokenText(
   documents: readonly ConfigDocument[],
   muster: MergedConfig,
   kairos: KairosReading,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
   const { token, token_file } = muster.values
@@ -230,21 +230,21 @@ function tokenText(
     variable === undefined ? muster.place('token_file') : { file: null, line: null, key: 'MUSTER_TOKEN_FILE' }
   const file = variable ?? token_file
   if (token !== undefined && file !== undefined) {
-    faults.push({
+    errors.push({
       ...filePlace,
       message: `names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
       hint: 'keep one of the two',
     })
     return null
   }
-  if (file !== undefined) return readTokenFile(file, filePlace, faults, warnings)
+  if (file !== undefined) return readTokenFile(file, filePlace, errors, warnings)
   if (token !== undefined) return { text: token, place: muster.place('token'), isKairos: false }
   if (kairos.draft.token !== null) {
     return { text: kairos.draft.token, place: kairos.place('p2p.network_token'), isKairos: true }
   }
   const isKnown =
     muster.mayBeMeant('token') || muster.mayBeMeant('token_file') || kairos.isFaulty('p2p.network_token')
-  if (!isKnown) faults.push(missingToken(documents, kairos))
+  if (!isKnown) errors.push(missingToken(documents, kairos))
   return null
 }
 

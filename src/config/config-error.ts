@@ -29,7 +29,7 @@ export class ConfigError extends Error {
 }
 
 /** The maximum number of unknown keys to report. A file meant for another program may have thousands. */
-export const KEYS_TOLD = 20
+export const REPORTED_KEYS_MAX = 20
 
 export const NOWHERE: ConfigLocation = { file: null, line: null, key: null }
 
@@ -38,12 +38,12 @@ export function locationText({ file, line, key }: ConfigLocation): string {
   return [where, key].filter((part) => part !== null).join(': ')
 }
 
-export const errorLine = (fault: ConfigIssue): string =>
-  `${locationText(fault)}: ${fault.message}; ${fault.hint}`
+export const errorLine = (error: ConfigIssue): string =>
+  `${locationText(error)}: ${error.message}; ${error.hint}`
 
-function reasonText(fault: ConfigIssue): string {
-  const place = locationText(fault)
-  return `${place}${place === '' ? '' : ': '}${fault.message}\n  hint: ${fault.hint}`
+function reasonText(error: ConfigIssue): string {
+  const place = locationText(error)
+  return `${place}${place === '' ? '' : ': '}${error.message}\n  hint: ${error.hint}`
 }
 
 /** Formats a value for an error message. Possible secrets are hidden, because any key may hold one by mistake. */

@@ -41,25 +41,25 @@ export function startErrors(
   { args, env }: Pick<K3sArguments, 'args' | 'env'>,
   places: ArgumentLocations,
 ): ConfigIssue[] {
-  const faults: ConfigIssue[] = []
+  const errors: ConfigIssue[] = []
   for (const [index, argument] of args.entries()) {
     const place = places.argument(index)
     const before = args[index - 1] ?? ''
-    if (!argument.startsWith('-') && !LONE_FLAG.test(before)) {
+    if (!argument.startsWith('-') && !FLAG_WITHOUT_VALUE.test(before)) {
       const message = `must begin with --, or be the value of the item before it, not ${shown(argument)}`
-      faults.push({ ...place, message, hint: `write it as ${kind} expects it, such as --disable=traefik` })
+      errors.push({ ...place, message, hint: `write it as ${kind} expects it, such as --disable=traefik` })
     }
-    const mine = before === '--kubelet-extra-args' ? null : reserved(kind, argument, args[index + 1])
-    if (mine === null) continue
-    const message = `--${mine.name} cannot be set here: ${mine.why}`
-    faults.push({ ...place, message, hint: 'remove it' })
+    const conflict = before === '--kubelet-extra-args' ? null : reserved(kind, argument, args[index + 1])
+    if (conflict === null) continue
+    const message = `--${conflict.name} cannot be set here: ${conflict.why}`
+    errors.push({ ...place, message, hint: 'remove it' })
   }
   const variable = reservedVariable(kind, env)
   if (variable !== null) {
     const message = `cannot be set here: ${variable.why}`
-    faults.push({ ...places.variable(variable.name), message, hint: 'remove it' })
+    errors.push({ ...places.variable(variable.name), message, hint: 'remove it' })
   }
-  return faults
+  return errors
 }
 
 export function secretWarnings(
@@ -83,7 +83,7 @@ export function secretWarnings(
   }))
 }
 
-const LONE_FLAG = /^--?[A-Za-z][A-Za-z0-9-]*$/
+const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
 
 function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
   const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]

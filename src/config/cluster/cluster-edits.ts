@@ -36,8 +36,8 @@ export const clusterText = (cluster: ClusterSettings): string =>
   stringify({ muster: clusterKeys(cluster, (given) => given) }, { lineWidth: 0 })
 
 export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit[]): EditedSettings {
-  const faults = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
-  if (faults.length > 0) throw new ConfigError(faults)
+  const errors = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
+  if (errors.length > 0) throw new ConfigError(errors)
   const document = parseDocument(clusterText(cluster))
   for (const edit of edits) {
     const path = ['muster', ...edit.key.split('.')]
@@ -53,10 +53,10 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
 
 /** Parses edited settings. Existing errors, which an earlier release accepted, do not block the change. */
 export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
-  const was = read(clusterText(before), before)
-  const old = was.faults.map(({ key, message }) => `${key} ${message}`)
-  const { cluster, manifests, faults, advice } = read(text, before)
-  const fresh = faults.filter(({ key, message }) => !old.includes(`${key} ${message}`))
+  const previous = read(clusterText(before), before)
+  const old = previous.errors.map(({ key, message }) => `${key} ${message}`)
+  const { cluster, manifests, errors, advice } = read(text, before)
+  const fresh = errors.filter(({ key, message }) => !old.includes(`${key} ${message}`))
   // If the k3s settings could not be parsed, fall through and report the existing errors, which explain why.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
@@ -66,13 +66,13 @@ export function readClusterText(text: string, file: string | null, before: Clust
         PLAIN_SETTINGS.filter((name) => name in before),
       ),
       manifests,
-      advice: advice.filter(({ code }) => was.advice.every((known) => known.code !== code)),
+      advice: advice.filter(({ code }) => previous.advice.every((known) => known.code !== code)),
     }
   throw new ConfigError(
-    (fresh.length > 0 ? fresh : faults).map((fault) => ({
-      ...fault,
+    (fresh.length > 0 ? fresh : errors).map((error) => ({
+      ...error,
       file,
-      line: file === null ? null : fault.line,
+      line: file === null ? null : error.line,
     })),
   )
 }
@@ -80,52 +80,52 @@ export function readClusterText(text: string, file: string | null, before: Clust
 interface Reading {
   readonly cluster: ClusterSettings | null
   readonly manifests: readonly LocalManifest[]
-  readonly faults: readonly ConfigIssue[]
+  readonly errors: readonly ConfigIssue[]
   readonly advice: readonly HostProblem[]
 }
 
 function read(text: string, before: ClusterSettings): Reading {
-  const faults: ConfigIssue[] = []
-  const brought: LocalManifest[] = []
+  const errors: ConfigIssue[] = []
+  const localManifests: LocalManifest[] = []
   const advice: HostProblem[] = []
   // Relative paths start at the current directory.
   const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
-  const document = ConfigDocument.parse(source, ['muster'], faults)
-  if (document === null) return { cluster: null, manifests: [], faults, advice }
-  checkTopKeys(document, faults)
-  const block = readMusterBlock(document, faults)
-  const muster = mergeBlocks(block === null ? [] : [block], false, faults)
+  const document = ConfigDocument.parse(source, ['muster'], errors)
+  if (document === null) return { cluster: null, manifests: [], errors, advice }
+  checkTopKeys(document, errors)
+  const block = readMusterBlock(document, errors)
+  const muster = mergeBlocks(block === null ? [] : [block], false, errors)
   for (const key of musterKeys()) {
-    const fault = muster.isNamed(key) && !isOfCluster(key) ? ownKeyError(key) : null
-    if (fault !== null) faults.push({ ...fault, ...muster.place(key) })
+    const error = muster.isNamed(key) && !isClusterKey(key) ? localKeyError(key) : null
+    if (error !== null) errors.push({ ...error, ...muster.place(key) })
   }
   const kairos = readKairosBlocks([], () => true, [])
   const cluster = readCluster({
     muster,
     kairos,
-    faults,
-    foundingFaults: faults,
+    errors,
+    bootstrapErrors: errors,
     warnings: [],
     advice,
-    brought,
+    localManifests,
   })
-  if (cluster === null || cluster.k3s === null) return { cluster, manifests: brought, faults, advice }
+  if (cluster === null || cluster.k3s === null) return { cluster, manifests: localManifests, errors, advice }
   const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
-  return { cluster: { ...cluster, k3s }, manifests: brought, faults, advice }
+  return { cluster: { ...cluster, k3s }, manifests: localManifests, errors, advice }
 }
 
-const OF_CLUSTER = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
+const CLUSTER_KEYS = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
   key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
 )
 
-const isOfCluster = (key: string): boolean => OF_CLUSTER.some((known) => `${key}.`.startsWith(`${known}.`))
+const isClusterKey = (key: string): boolean => CLUSTER_KEYS.some((known) => `${key}.`.startsWith(`${known}.`))
 
 /** The keys that cannot change after the cluster has formed. */
 export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
 function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue | null {
   const known = musterKeys()
-  const fault = (message: string, hint: string): ConfigIssue => ({
+  const error = (message: string, hint: string): ConfigIssue => ({
     ...NOWHERE,
     key: keyText(['muster', ...key.split('.')]),
     message,
@@ -135,19 +135,19 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
   const above = known.find((each) => key.startsWith(`${each}.`))
   if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above)))
     return above === undefined
-      ? fault('unknown key', suggestion(key.split('.'), known, 'muster'))
-      : fault('unknown key', `muster.${above} is a single value: set it as a whole`)
+      ? error('unknown key', suggestion(key.split('.'), known, 'muster'))
+      : error('unknown key', `muster.${above} is a single value: set it as a whole`)
   if (FIXED_KEYS.includes(key))
-    return fault('cannot change after founding', 'create a new cluster with the other value, and move to it')
+    return error('cannot change after founding', 'create a new cluster with the other value, and move to it')
   if (distribution === 'etcd' && key.startsWith('distribution.download'))
-    return { ...fault('', ''), ...ownKeyError(key) }
-  if (isOfCluster(key)) return null
-  const [example] = below.filter(isOfCluster).filter((each) => !FIXED_KEYS.includes(each))
-  if (example !== undefined) return fault('is a group of settings', `name one of them, such as ${example}`)
-  return { ...fault('', ''), ...ownKeyError(key) }
+    return { ...error('', ''), ...localKeyError(key) }
+  if (isClusterKey(key)) return null
+  const [example] = below.filter(isClusterKey).filter((each) => !FIXED_KEYS.includes(each))
+  if (example !== undefined) return error('is a group of settings', `name one of them, such as ${example}`)
+  return { ...error('', ''), ...localKeyError(key) }
 }
 
-function ownKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
+function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   const message = 'is set on each machine, not for the whole cluster'
   const [first = ''] = key.split('.')
   if (first.startsWith('token'))

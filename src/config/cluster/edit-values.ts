@@ -11,7 +11,7 @@ function refuse(key: string, message: string, hint: string): never {
 }
 
 /** Whether the key accepts this type of value. Other validation errors are ignored. */
-function takes(key: string, value: unknown): boolean {
+function acceptsType(key: string, value: unknown): boolean {
   const nested = key.split('.').reduceRight<unknown>((inside, name) => ({ [name]: inside }), value)
   const issues = musterSchema().safeParse(nested).error?.issues ?? []
   return !issues.some(({ code }) => ['invalid_type', 'invalid_value', 'invalid_union'].includes(code))
@@ -22,8 +22,8 @@ function takes(key: string, value: unknown): boolean {
  * that a password such as `!s3cret` is preserved. The schema converts strings to numbers and booleans.
  */
 export function nodeFor(key: string, word: string): Node {
-  const isList = takes(key, [])
-  if (!isList && !takes(key, {})) return new Scalar(word)
+  const isList = acceptsType(key, [])
+  if (!isList && !acceptsType(key, {})) return new Scalar(word)
   const node = yamlOf(key, word)
   if (!isList || !isScalar(node) || word.trim() === '') return node
   return refuse(
@@ -44,9 +44,10 @@ function yamlOf(key: string, word: string): Node {
 }
 
 export function listWith(kind: 'add' | 'remove', key: string, word: string, before: unknown): YAMLSeq {
-  if (!takes(key, [])) return refuse(key, 'is not a list', `\`muster config set ${key} VALUE\` changes it`)
+  if (!acceptsType(key, []))
+    return refuse(key, 'is not a list', `\`muster config set ${key} VALUE\` changes it`)
   const items = isSeq(before) ? (before.items as Node[]) : []
-  const isText = !takes(key, [{}]) && !word.trimStart().startsWith('[')
+  const isText = !acceptsType(key, [{}]) && !word.trimStart().startsWith('[')
   const node = isText ? new Scalar(word) : yamlOf(key, word)
   const given = isSeq(node) ? (node.items as Node[]) : [node]
   const list = new YAMLSeq()

@@ -15,7 +15,7 @@ import { readManifests } from './manifests.ts'
 import { K0S_RANGES, overlaps } from './mesh-range.ts'
 
 /** The keys that only k3s supports, each with the reason why k0s does not. */
-const NOT_OF_K0S: Readonly<Record<string, string>> = {
+const K3S_ONLY_KEYS: Readonly<Record<string, string>> = {
   replace_args: 'k0s needs muster’s own arguments to form one cluster',
   replace_env: 'set PATH in env instead',
   'agent.replace_args': 'k0s needs muster’s own arguments to form one cluster',
@@ -31,12 +31,12 @@ export function readK0s(
   inputs: KubernetesInputs,
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
-  const { muster, faults } = inputs
+  const { muster, errors } = inputs
   const given = muster.values.distribution ?? {}
-  const before = faults.length
-  for (const [key, why] of Object.entries(NOT_OF_K0S)) {
+  const before = errors.length
+  for (const [key, why] of Object.entries(K3S_ONLY_KEYS)) {
     if (!muster.isNamed(`distribution.${key}`)) continue
-    faults.push({
+    errors.push({
       ...muster.place(`distribution.${key}`),
       key: `muster.distribution.${key}`,
       message: `cannot be used when distribution.kind is k0s: ${why}`,
@@ -57,7 +57,7 @@ export function readK0s(
   const taken = vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
   if (taken !== undefined) {
     const place = muster.place('vpn.cidr')
-    faults.push({
+    errors.push({
       ...(place.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : place),
       message: `${vpn.cidr} overlaps with ${taken.range}, which k0s uses for ${taken.what}`,
       hint: 'use another range: the mesh and the cluster must not share addresses',

@@ -26,14 +26,14 @@ import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 export interface KubernetesInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   /** Errors that only block forming a new cluster. An existing member uses the cluster's stored settings. */
-  readonly foundingFaults: ConfigIssue[]
+  readonly bootstrapErrors: ConfigIssue[]
   readonly warnings: HostProblem[]
   /** Warnings shown when the file is checked or applied. The daemon omits them, because they would never clear. */
   readonly advice: HostProblem[]
   /** Collects the manifests that are inline in the configuration or in local files. */
-  readonly brought: LocalManifest[]
+  readonly localManifests: LocalManifest[]
   /** If set, manifests with absolute paths are read from this map instead of the local file system. */
   readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }
@@ -46,10 +46,10 @@ export function readK3s(
   inputs: KubernetesInputs,
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
-  const { muster, kairos, faults } = inputs
+  const { muster, kairos, errors } = inputs
   const given = muster.values.distribution ?? {}
   const fromKairos = kairos.draft.k3s
-  const before = faults.length
+  const before = errors.length
   const settings: KubernetesSettings = {
     ...plainKubernetes(),
     version: given.version ?? null,
@@ -74,15 +74,15 @@ export function readK3s(
 }
 
 /** The ports that the k3s ingress captures on every node, even if another program listens on them. */
-const OF_INGRESS: ReadonlySet<number | null> = new Set([80, 443])
+const INGRESS_PORTS: ReadonlySet<number | null> = new Set([80, 443])
 /** Disabling either of these k3s components frees the ingress ports. */
-const LEFT_OUT = /traefik|servicelb/
+const INGRESS_COMPONENTS = /traefik|servicelb/
 
 function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
   const taken = listen.find(
-    (place) => listenError(place) === null && OF_INGRESS.has(portOf(parseAddress(place))),
+    (place) => listenError(place) === null && INGRESS_PORTS.has(portOf(parseAddress(place))),
   )
-  if (taken === undefined || args.some((argument) => LEFT_OUT.test(argument))) return []
+  if (taken === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument))) return []
   return [
     {
       code: 'listen.ingress',
@@ -94,7 +94,7 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
 }
 
 export function checkArguments(
-  { muster, kairos, foundingFaults, warnings }: KubernetesInputs,
+  { muster, kairos, bootstrapErrors, warnings }: KubernetesInputs,
   kind: KubernetesKind,
   { server, agent }: KubernetesSettings,
 ): void {
@@ -113,13 +113,13 @@ export function checkArguments(
     [agent, places('distribution.agent', 'k3s-agent')],
   ] as const
   for (const [given, where] of roles) {
-    foundingFaults.push(...startErrors(kind, given, where))
+    bootstrapErrors.push(...startErrors(kind, given, where))
     warnings.push(...secretWarnings(kind, given, where))
   }
 }
 
 /** Converts a path in the stored settings to its configuration key: `server.env.X` to `distribution.env.X`. */
-function keyInPlan(path: readonly PropertyKey[]): string {
+function configKeyOf(path: readonly PropertyKey[]): string {
   const [first, ...rest] = path.map(String)
   const own = first === 'server' ? rest : path.map(String)
   return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
@@ -127,7 +127,7 @@ function keyInPlan(path: readonly PropertyKey[]): string {
 
 /** Validates the assembled settings. @param before the number of errors before the settings were read */
 export function checkedKubernetes(
-  { muster, faults, foundingFaults }: KubernetesInputs,
+  { muster, errors, bootstrapErrors }: KubernetesInputs,
   kind: KubernetesKind,
   settings: KubernetesSettings,
   before: number,
@@ -135,25 +135,25 @@ export function checkedKubernetes(
   const { version, artefacts } = settings
   if (version !== null) {
     const place = muster.place('distribution.version')
-    const fault = releaseError(version, kind)
-    if (fault !== null) faults.push({ ...place, ...fault })
+    const error = releaseError(version, kind)
+    if (error !== null) errors.push({ ...place, ...error })
     const age = ageError(version)
-    if (age !== null) foundingFaults.push({ ...place, ...age })
+    if (age !== null) bootstrapErrors.push({ ...place, ...age })
   }
   if (artefacts.length > 0 && version === null && !muster.mayBeMeant('distribution.version')) {
-    faults.push({
+    errors.push({
       ...muster.place('distribution.download'),
       message: `says where to get ${kind}, but muster.distribution.version does not say which release it is`,
       hint: 'set the version to that release: rollouts rely on it',
     })
   }
-  if (faults.length > before) return null
+  if (errors.length > before) return null
   const parsed = kubernetesSettingsSchema.safeParse(settings)
   if (parsed.success) return parsed.data
   const [issue] = parsed.error.issues
-  const key = keyInPlan(issue?.path ?? [])
+  const key = configKeyOf(issue?.path ?? [])
   const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
-  faults.push({
+  errors.push({
     ...muster.place(key),
     key: keyText(['muster', ...key.split('.')]),
     message:
@@ -165,10 +165,10 @@ export function checkedKubernetes(
   return null
 }
 
-type Said = Pick<ConfigIssue, 'message' | 'hint'>
+type IssueText = Pick<ConfigIssue, 'message' | 'hint'>
 const EXAMPLES = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
 
-const releaseError = (version: string, kind: KubernetesKind): Said | null =>
+const releaseError = (version: string, kind: KubernetesKind): IssueText | null =>
   k3sVersion(version)?.kind === kind
     ? null
     : {
@@ -177,7 +177,7 @@ const releaseError = (version: string, kind: KubernetesKind): Said | null =>
       }
 
 /** Reports a release that is too old. This blocks only bootstrap, because a member's file may be outdated. */
-function ageError(version: string): Said | null {
+function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
   const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
@@ -203,7 +203,7 @@ export const roleArguments = (
 
 /** @param releaseName the binary's name in the release's checksum files */
 export function readArtefacts(
-  { muster, faults }: Pick<KubernetesInputs, 'muster' | 'faults'>,
+  { muster, errors }: Pick<KubernetesInputs, 'muster' | 'errors'>,
   releaseName: (arch: Arch) => string,
 ): KubernetesSettings['artefacts'] {
   const download = muster.values.distribution?.download ?? {}
@@ -211,33 +211,35 @@ export function readArtefacts(
     const { url, checksum } = download[arch] ?? {}
     const key = `distribution.download.${arch}`
     if (url === undefined && checksum === undefined) return []
-    if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), faults)
+    if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), errors)
     const name = url === undefined ? releaseName(arch) : fileNameOf(url)
-    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), faults)
+    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), errors)
     return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
   })
 }
 
-export function readImages({ muster, faults }: KubernetesInputs): KubernetesSettings['images'] {
+export function readImages({ muster, errors }: KubernetesInputs): KubernetesSettings['images'] {
   const images = muster.values.distribution?.images ?? []
   const all = images.flatMap(({ url, checksum, name }, index) => {
     const key = `distribution.images.${index}`
     const called = name ?? (url === undefined ? undefined : fileNameOf(url))
     if (called === undefined) {
       const message = 'has neither url nor name'
-      faults.push({ ...muster.place(key), message, hint: 'write where the archive is, or its name' })
+      errors.push({ ...muster.place(key), message, hint: 'write where the archive is, or its name' })
       return []
     }
-    if (checksum === undefined) return missingChecksum(muster.place(key), faults)
-    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), faults)
+    if (checksum === undefined) return missingChecksum(muster.place(key), errors)
+    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), errors)
     // Members reject other characters in file names, but the names of k0s archives contain a +.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
     return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
   })
-  const twice = all.findIndex(({ name }, index) => all.some((other, at) => at < index && other.name === name))
-  if (twice !== -1) {
-    const message = `names ${shown(all[twice]?.name)} twice`
-    faults.push({
+  const duplicate = all.findIndex(({ name }, index) =>
+    all.some((other, at) => at < index && other.name === name),
+  )
+  if (duplicate !== -1) {
+    const message = `names ${shown(all[duplicate]?.name)} twice`
+    errors.push({
       ...muster.place('distribution.images'),
       message,
       hint: 'give each archive its own name',
@@ -247,14 +249,14 @@ export function readImages({ muster, faults }: KubernetesInputs): KubernetesSett
 }
 
 /** Downloads run as root on every machine, so they need a checksum. */
-function missingChecksum(place: ConfigLocation, faults: ConfigIssue[]): [] {
+function missingChecksum(place: ConfigLocation, errors: ConfigIssue[]): [] {
   const hint = 'add checksum: the hash, or the checksum file that comes with the release'
-  faults.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
+  errors.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
   return []
 }
 
 function readKubevip(
-  { muster, kairos, faults }: KubernetesInputs,
+  { muster, kairos, errors }: KubernetesInputs,
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
@@ -265,7 +267,7 @@ function readKubevip(
   if (eip === null || eip === undefined) {
     const named = (['interface', 'mode', 'version', 'image'] as const).find((key) => given[key] !== undefined)
     if (named !== undefined && !muster.mayBeMeant('distribution.kubevip.eip')) {
-      faults.push({
+      errors.push({
         ...muster.place(`distribution.kubevip.${named}`),
         message: 'has no effect without distribution.kubevip.eip',
         hint: 'set eip to the address that moves between the servers',
@@ -274,7 +276,7 @@ function readKubevip(
     return null
   }
   if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
-    faults.push({
+    errors.push({
       ...(given.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
       message: `is in ${vpnCidr}, the range of the mesh`,
       hint: 'use a free address on the network through which people reach the servers',
@@ -290,11 +292,11 @@ function readKubevip(
   }
 }
 
-export function readRules({ muster, faults }: KubernetesInputs): KubernetesSettings['rules'] {
+export function readRules({ muster, errors }: KubernetesInputs): KubernetesSettings['rules'] {
   return (muster.values.distribution?.rules ?? []).map(({ names, role, labels = {}, taints = [] }, index) => {
     if (Object.keys(labels).length === 0 && taints.length === 0) {
       const place = muster.place(`distribution.rules.${index}`)
-      faults.push({
+      errors.push({
         ...place,
         message: 'has neither labels nor taints',
         hint: 'add some, or remove the rule',
@@ -305,7 +307,7 @@ export function readRules({ muster, faults }: KubernetesInputs): KubernetesSetti
 }
 
 function checkRanges(
-  { muster, kairos, faults, foundingFaults }: KubernetesInputs,
+  { muster, kairos, errors, bootstrapErrors }: KubernetesInputs,
   args: readonly string[],
   { mode, cidr }: { readonly mode: VpnMode; readonly cidr: string },
 ): void {
@@ -324,21 +326,25 @@ function checkRanges(
     const wrong = own.find((range) => !ipaddr.isValidCIDR(range.trim()))
     if (wrong === undefined || place === null) continue
     const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(wrong)}`
-    faults.push({ ...place, message, hint: `write --${flag}=PREFIX` })
+    errors.push({ ...place, message, hint: `write --${flag}=PREFIX` })
     return
   }
   for (const { flag, place, ranges: own } of ranges) {
-    const six = own.find((range) => range.includes(':'))
-    if (six === undefined || place === null || (mode === 'none' && own.every((range) => range.includes(':'))))
+    const ipv6Range = own.find((range) => range.includes(':'))
+    if (
+      ipv6Range === undefined ||
+      place === null ||
+      (mode === 'none' && own.every((range) => range.includes(':')))
+    )
       continue
-    const message = `--${flag} contains ${shown(six)}, but here k3s knows each machine only by an IPv4 address`
-    foundingFaults.push({ ...place, message, hint: 'use only IPv4 ranges' })
+    const message = `--${flag} contains ${shown(ipv6Range)}, but here k3s knows each machine only by an IPv4 address`
+    bootstrapErrors.push({ ...place, message, hint: 'use only IPv4 ranges' })
   }
   for (const { what, place, ranges: own } of mode === 'none' ? [] : ranges) {
     const range = own.find((each) => overlaps(each.trim(), cidr))
     if (range === undefined) continue
     const mesh = muster.place('vpn.cidr')
-    faults.push({
+    errors.push({
       ...(place ?? (mesh.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : mesh)),
       message:
         place === null
@@ -355,5 +361,5 @@ function checkRanges(
   )
   if (both === undefined) return
   const message = `the ranges of pods and services overlap in ${both}`
-  faults.push({ ...place, message, hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16' })
+  errors.push({ ...place, message, hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16' })
 }

@@ -20,13 +20,13 @@ type Manifests = NonNullable<KubernetesSettings['manifests']>
 
 /** Reads the manifest list. The key is omitted if the list is empty, because older releases cannot parse it. */
 export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests } {
-  const { muster, faults, foundingFaults } = inputs
+  const { muster, errors, bootstrapErrors } = inputs
   const given = muster.values.distribution?.manifests ?? []
   const all = given.flatMap((item, index) => {
     const place = muster.place(`distribution.manifests.${index}`)
     const { url, file, content, checksum, name } = item
     const refuse = (message: string, hint: string): [] => {
-      faults.push({ ...place, message, hint })
+      errors.push({ ...place, message, hint })
       return []
     }
     if ([url, file, content].filter((each) => each !== undefined).length > 1)
@@ -40,7 +40,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     if (file === undefined && content === undefined) {
       if (checksum === undefined)
         return refuse('has no checksum: muster verifies every download', 'add checksum: the hash of the file')
-      const sha256 = readChecksum(checksum, called, at, faults)
+      const sha256 = readChecksum(checksum, called, at, errors)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
     // A missing file blocks only bootstrap. An existing member uses the manifests that the cluster has stored.
@@ -51,7 +51,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     if (own === null) return []
     const reading = readManifest(own.bytes, own.source)
     if (reading.kind === 'fault') {
-      foundingFaults.push({ ...place, message: reading.message, hint: reading.hint })
+      bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }
     for (const { message, hint } of reading.warnings)
@@ -62,24 +62,24 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
         hint,
       })
     const text = content ?? reading.text
-    const sha256 = sumOf(text)
+    const sha256 = sha256Of(text)
     const wanted =
-      checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, foundingFaults)
+      checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
     // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
-    if (wanted !== null && wanted !== sha256 && wanted !== sumOf(own.bytes)) {
-      const message = `does not match: ${own.source} has the checksum ${sumOf(own.bytes)}`
+    if (wanted !== null && wanted !== sha256 && wanted !== sha256Of(own.bytes)) {
+      const message = `does not match: ${own.source} has the checksum ${sha256Of(own.bytes)}`
       const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
-      foundingFaults.push({ ...at, message, hint })
+      bootstrapErrors.push({ ...at, message, hint })
       return []
     }
-    inputs.brought.push({ name: kept, sha256, text })
+    inputs.localManifests.push({ name: kept, sha256, text })
     return [{ name: kept, url: null, sha256 }]
   })
-  const twice = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
-  if (twice !== undefined)
-    faults.push({
+  const duplicate = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
+  if (duplicate !== undefined)
+    errors.push({
       ...muster.place('distribution.manifests'),
-      message: `names ${shown(twice.name)} twice`,
+      message: `names ${shown(duplicate.name)} twice`,
       hint: 'give each manifest its own name; `muster app apply FILE` updates one that the cluster has',
     })
   return all.length === 0 ? {} : { manifests: all }
@@ -97,20 +97,20 @@ export const manifestName = (name: string): string =>
 function fromFile(
   file: string,
   place: ConfigLocation,
-  { foundingFaults: faults, inImage }: KubernetesInputs,
-): Given | null {
+  { bootstrapErrors: errors, inImage }: KubernetesInputs,
+): ManifestBytes | null {
   if (inImage !== undefined && isAbsolute(file)) {
     const bytes = inImage.get(file)
     return bytes === undefined ? null : { bytes, source: `${file} of the system` }
   }
   const source = besideFile(place.file, file)
-  const read = readBytes(source, faults, place, MANIFEST_BYTES_MAX, TOO_LARGE)
+  const read = readBytes(source, errors, place, MANIFEST_BYTES_MAX, TOO_LARGE)
   return read === null ? null : { bytes: read.bytes, source }
 }
 
-interface Given {
+interface ManifestBytes {
   readonly bytes: Uint8Array
   readonly source: string
 }
 
-const sumOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex')
+const sha256Of = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex')

@@ -4,14 +4,14 @@ import { shown } from '../config-error.ts'
 
 type Prefix = readonly [address: ipaddr.IPv4, bits: number]
 
-const FREE = '10.86.0.0/16'
+const SUGGESTED_RANGE = '10.86.0.0/16'
 
 /** The allowed prefix lengths. No private range is larger than a /8, and less than a /24 is too small. */
 const BITS_MIN = 8
 const BITS_MAX = 24
 
 /** Reserved ranges that cannot be used for host addresses. */
-const SPECIAL = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '240.0.0.0/4']
+const RESERVED_RANGES = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '240.0.0.0/4']
 /** The default pod and service ranges of k3s. */
 export const KUBERNETES_RANGES = [
   { flag: 'cluster-cidr', what: 'pods', range: '10.42.0.0/16' },
@@ -32,7 +32,7 @@ export function cidrError(text: string): string | null {
     return `must be a prefix from /${BITS_MIN} to /${BITS_MAX}, not /${bits}`
   const network = ipaddr.IPv4.networkAddressFromCIDR(text).toString()
   if (`${network}/${bits}` !== text) return `must begin with its network address: ${network}/${bits}`
-  const special = overlapping(prefix, SPECIAL)
+  const special = overlapping(prefix, RESERVED_RANGES)
   if (special !== null)
     return `overlaps with ${special}, which is reserved: no host can have an address there`
   return null
@@ -42,7 +42,7 @@ export function kubernetesError(cidr: string): string | null {
   const taken = KUBERNETES_RANGES.find(({ range }) => overlaps(cidr, range))
   return taken === undefined
     ? null
-    : `overlaps with ${taken.range}, which Kubernetes uses for ${taken.what}; ${FREE} is free`
+    : `overlaps with ${taken.range}, which Kubernetes uses for ${taken.what}; ${SUGGESTED_RANGE} is free`
 }
 
 export function isPrivate(cidr: string): boolean {
@@ -59,13 +59,13 @@ function read(text: string): Prefix | null {
 const contains = (outer: Prefix, inner: Prefix): boolean => outer[1] <= inner[1] && inner[0].match([...outer])
 
 function overlapping(prefix: Prefix, ranges: readonly string[]): string | null {
-  return ranges.find((range) => meet(ipaddr.IPv4.parseCIDR(range), prefix)) ?? null
+  return ranges.find((range) => prefixesOverlap(ipaddr.IPv4.parseCIDR(range), prefix)) ?? null
 }
 
-const meet = (one: Prefix, other: Prefix): boolean => contains(one, other) || contains(other, one)
+const prefixesOverlap = (one: Prefix, other: Prefix): boolean => contains(one, other) || contains(other, one)
 
 /** Whether two IPv4 ranges overlap. Returns false if either range is IPv6. */
 export function overlaps(one: string, other: string): boolean {
   const [a, b] = [read(one), read(other)]
-  return a !== null && b !== null && meet(a, b)
+  return a !== null && b !== null && prefixesOverlap(a, b)
 }

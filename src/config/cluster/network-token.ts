@@ -35,36 +35,36 @@ export interface ConfiguredToken {
 }
 
 /** The secret of the example tokens is the SHA-256 hash of this text. */
-const EXAMPLE_WORDS = 'muster: an example, not a secret'
+const EXAMPLE_SEED = 'muster: an example, not a secret'
 const isExample = (token: Token): boolean =>
-  Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_WORDS).digest())
+  Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_SEED).digest())
 
 /** Matches text that is probably an EdgeVPN token whose beginning was cut off. */
 const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
 
-const HOW = 'make one with `muster token new --expect N --network NAME`'
+const NEW_TOKEN_HINT = 'make one with `muster token new --expect N --network NAME`'
 
 export function readTokenFile(
   named: string,
   place: ConfigLocation,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
   const file = besideFile(place.file, named)
   if (holdsToken(named)) {
-    faults.push({
+    errors.push({
       ...place,
       message: 'is a token, not the name of a file',
       hint: 'write the token into a file, and name that file here',
     })
     return null
   }
-  const source = readConfigFile(file, false, faults, place, TOKEN_BYTES_MAX)
+  const source = readConfigFile(file, false, errors, place, TOKEN_BYTES_MAX)
   if (source === null) return null
   const text = withoutComments(source.text)
   if (text === '') {
     const hint = 'write this network’s token into it, the same as on the other machines'
-    faults.push({ file, line: null, key: null, message: 'contains no token', hint })
+    errors.push({ file, line: null, key: null, message: 'contains no token', hint })
     return null
   }
   if (source.isPublic) warnings.push(readableByAll(file))
@@ -77,12 +77,12 @@ export function publicFileWarnings(
   blocks: readonly MusterBlock[],
   kairos: KairosReading,
 ): HostProblem[] {
-  const holders = new Set<string | null>([
+  const tokenFiles = new Set<string | null>([
     ...blocks.filter(({ values }) => values.token !== undefined).map(({ document }) => document.file),
     kairos.place('p2p.network_token').file,
   ])
   return documents
-    .filter(({ file, isPublic }) => isPublic && holders.has(file))
+    .filter(({ file, isPublic }) => isPublic && tokenFiles.has(file))
     .map(({ file }) => readableByAll(file))
 }
 
@@ -97,7 +97,7 @@ const readableByAll = (file: string): HostProblem => ({
 export function readToken(
   { text: written, place }: TokenText,
   kairos: KairosReading | null,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
   const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {
@@ -109,23 +109,23 @@ export function readToken(
     try {
       const token = parseToken(text)
       if (isExample(token))
-        warn('config.weak-token', 'this is the token from the examples, which everyone knows', HOW)
+        warn('config.weak-token', 'this is the token from the examples, which everyone knows', NEW_TOKEN_HINT)
       return { token, isForeign: false, former: [] }
     } catch (error) {
       if (!(error instanceof TokenError)) throw error
       if (LONG_BASE64.test(text)) {
         const message = 'is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
-        faults.push({ ...place, message, hint: 'copy the whole token again' })
+        errors.push({ ...place, message, hint: 'copy the whole token again' })
         return null
       }
-      faults.push({ ...place, message: `is not a network token: ${error.message}`, hint: error.hint })
+      errors.push({ ...place, message: `is not a network token: ${error.message}`, hint: error.hint })
       return null
     }
   }
   warn(
     'config.edgevpn-token',
     'this is an EdgeVPN token: muster uses its secret, but cannot talk to nodes that run EdgeVPN',
-    `use it only for nodes that run muster, or ${HOW}`,
+    `use it only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
   )
   if (foreign.missing.length > 0) {
     const message = `parts of the token are missing (${foreign.missing.join(', ')}): it was cut off`
@@ -136,7 +136,11 @@ export function readToken(
     )
   }
   if (foreign.isWeak) {
-    warn('config.weak-token', 'this token is not secret: it is too short, or comes from an example', HOW)
+    warn(
+      'config.weak-token',
+      'this token is not secret: it is too short, or comes from an example',
+      NEW_TOKEN_HINT,
+    )
   }
   const networkId = kairos?.draft.networkId ?? null
   const network = networkLabel(networkId ?? NETWORK_DEFAULT)

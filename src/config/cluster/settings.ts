@@ -23,7 +23,7 @@ import { isPrivate, kubernetesError } from './mesh-range.ts'
 import type { ConfiguredToken, TokenText } from './network-token.ts'
 import { readSharedAddress } from './shared-address.ts'
 
-const FREE_RANGE = 'use a private range that none of your networks uses, such as 10.86.0.0/16'
+const FREE_RANGE_HINT = 'use a private range that none of your networks uses, such as 10.86.0.0/16'
 
 export interface SettingsInputs extends KubernetesInputs {
   readonly text: TokenText | null
@@ -31,7 +31,7 @@ export interface SettingsInputs extends KubernetesInputs {
 }
 
 export function readSettings(inputs: SettingsInputs): Settings | null {
-  const { muster, token, faults, warnings } = inputs
+  const { muster, token, errors, warnings } = inputs
   const { values } = muster
   const expect = expectedMachines(inputs)
   checkNetworkId(inputs)
@@ -40,7 +40,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
   const { maxNodes, servers } = cluster
   if (expect > maxNodes) {
     const isOwn = values.max_nodes !== undefined
-    faults.push({
+    errors.push({
       ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
       message: `leaves room for ${maxNodes} nodes, but ${expect} are expected on the first day`,
       hint: isOwn ? 'raise it' : 'use a larger range',
@@ -70,17 +70,17 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
 }
 
 export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
-  const { muster, kairos, faults, warnings } = inputs
+  const { muster, kairos, errors, warnings } = inputs
   const { values } = muster
   const kind = distributionKind(inputs)
   const vpnCidr = values.vpn?.cidr ?? DEFAULTS.vpn.cidr
   const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? DEFAULTS.vpn.mode
   const k3s = withoutOldVariables(inputs, readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr }))
-  if (kind === 'k0s') warnOfK3s(inputs, kind)
+  if (kind === 'k0s') warnIgnoredK3sKeys(inputs, kind)
   if (kind !== null && !isKubernetes(kind)) {
     checkUnused(inputs, kind)
     const message = kubernetesError(vpnCidr)
-    if (message !== null) faults.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE })
+    if (message !== null) errors.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE_HINT })
   }
   const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
   if (!isPrivate(vpnCidr)) {
@@ -92,7 +92,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     })
   }
   if (maxNodes > addressCapacity(vpnCidr)) {
-    faults.push({
+    errors.push({
       ...muster.place('max_nodes'),
       message: `is ${maxNodes}, but ${vpnCidr} has addresses for ${addressCapacity(vpnCidr)}`,
       hint: 'use a larger vpn.cidr, or a smaller max_nodes',
@@ -123,12 +123,12 @@ function storedAsRead(values: object): Partial<ClusterSettings> {
 }
 
 function withoutOldVariables(
-  { muster, foundingFaults }: KubernetesInputs,
+  { muster, bootstrapErrors }: KubernetesInputs,
   k3s: ClusterSettings['k3s'],
 ): ClusterSettings['k3s'] {
   if (k3s === null) return null
   for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
-    foundingFaults.push({
+    bootstrapErrors.push({
       ...muster.place('distribution.env'),
       message: `has ${name}, which is muster’s own`,
       hint: 'take it out: muster.failover_after sets the failover, and etcd’s heartbeat follows the latency by itself',
@@ -143,14 +143,14 @@ function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
 }
 
 /** Returns how willing this machine is to become a server. Only `role: agent` is a hard constraint. */
-function serverPreference({ muster, kairos, faults }: SettingsInputs): Settings['serverPreference'] {
-  const { role, server_preference: wish } = muster.values
+function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings['serverPreference'] {
+  const { role, server_preference: preference } = muster.values
   const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
-  if (!isAgent) return wish ?? kairos.draft.serverPreference ?? DEFAULTS.serverPreference
-  if (wish !== undefined && wish !== 'avoid') {
-    faults.push({
+  if (!isAgent) return preference ?? kairos.draft.serverPreference ?? DEFAULTS.serverPreference
+  if (preference !== undefined && preference !== 'avoid') {
+    errors.push({
       ...muster.place('server_preference'),
-      message: `is ${wish}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} says that this machine is never a server`,
+      message: `is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} says that this machine is never a server`,
       hint: 'keep one of the two',
     })
   }
@@ -175,22 +175,22 @@ function readKubernetes(
 
 /** Reports Kubernetes keys in a cluster without Kubernetes: as errors in `muster:`, as warnings in Kairos blocks. */
 function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
-  const { muster, faults } = inputs
+  const { muster, errors } = inputs
   const { distribution = {}, failover_after: failover } = muster.values
   const keys = Object.keys(distribution)
     .filter((key) => key !== 'kind' && !(key === 'download' && kind === 'etcd'))
     .map((key) => `distribution.${key}`)
   for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
-    faults.push({
+    errors.push({
       ...muster.place(key),
       message: `cannot be used when distribution.kind is ${kind}`,
       hint: 'remove it, or set distribution.kind to k3s',
     })
   }
-  warnOfK3s(inputs, kind)
+  warnIgnoredK3sKeys(inputs, kind)
 }
 
-function warnOfK3s({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
+function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
   for (const key of kairos.given.filter(isOfK3s)) {
     if (kairos.warnings.some(({ message }) => message.startsWith(`${locationText(kairos.place(key))}: `)))
       continue
@@ -204,16 +204,17 @@ function warnOfK3s({ kairos, warnings }: KubernetesInputs, kind: DistributionKin
 }
 
 function expectedMachines(inputs: SettingsInputs): number | null {
-  const { muster, kairos, text, token, faults, warnings } = inputs
+  const { muster, kairos, text, token, errors, warnings } = inputs
   const own = muster.values.expect
-  const theirs = kairos.draft.expect
+  const fromKairos = kairos.draft.expect
   if (text === null || token === null) return null
   const fromToken = token.token.expect
   if (fromToken !== null) {
     const place = own !== undefined ? muster.place('expect') : kairos.place('p2p.minimum_nodes')
-    const other = own ?? (text.isKairos && theirs?.isFrom === 'minimum_nodes' ? theirs.count : fromToken)
+    const other =
+      own ?? (text.isKairos && fromKairos?.isFrom === 'minimum_nodes' ? fromKairos.count : fromToken)
     if (other !== fromToken) {
-      faults.push({
+      errors.push({
         ...place,
         message: `is ${other}, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
         hint: 'remove it here, or make a token with the right number for all machines',
@@ -222,9 +223,9 @@ function expectedMachines(inputs: SettingsInputs): number | null {
     return fromToken
   }
   if (own !== undefined) return own
-  if (theirs === null) {
+  if (fromKairos === null) {
     if (!muster.mayBeMeant('expect')) {
-      faults.push({
+      errors.push({
         ...NOWHERE,
         key: 'muster.expect',
         message: `is missing: the token in ${locationText(text.place)} does not say how many machines there are on the first day`,
@@ -233,40 +234,40 @@ function expectedMachines(inputs: SettingsInputs): number | null {
     }
     return null
   }
-  const isMasters = theirs.isFrom === 'master_nodes'
+  const isMasters = fromKairos.isFrom === 'master_nodes'
   const place: ConfigLocation = kairos.place(isMasters ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes')
-  const meaning = `"${theirs.count} machines on the first day"; further machines join as agents`
-  const said = {
+  const meaning = `"${fromKairos.count} machines on the first day"; further machines join as agents`
+  const explanation = {
     minimum_nodes: 'is read as',
     master_nodes: 'together with the first server, it is read as',
-    default: `is not set: Kairos’ default of ${theirs.count} is read as`,
-  }[theirs.isFrom]
+    default: `is not set: Kairos’ default of ${fromKairos.count} is read as`,
+  }[fromKairos.isFrom]
   warnings.push({
     code: 'config.minimum-nodes',
     severity: 'warning',
-    message: `${locationText(place)}: ${said} ${meaning}`,
+    message: `${locationText(place)}: ${explanation} ${meaning}`,
     hint: 'set muster.expect to the number of machines that boot together',
   })
-  return theirs.count
+  return fromKairos.count
 }
 
 /** Rejects a `p2p.network_id` that differs from the token's network name: the user intended a separate cluster. */
-function checkNetworkId({ kairos, text, token, faults }: SettingsInputs): void {
+function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
   const id = kairos.draft.networkId
   if (text?.isKairos !== true || token === null || token.isForeign || id === null) return
   if (id === token.token.network) return
-  faults.push({
+  errors.push({
     ...kairos.place('p2p.network_id'),
     message: `differs from the token’s network, ${token.token.network}`,
     hint: 'remove it here, or make a token for this network: `muster token new --network NAME`',
   })
 }
 
-function checkFounders({ muster, faults }: SettingsInputs, expect: number): void {
+function checkFounders({ muster, errors }: SettingsInputs, expect: number): void {
   const { founders } = muster.values
   const quorum = bootstrapQuorum(expect)
   if (founders === undefined || new Set(founders).size >= quorum) return
-  faults.push({
+  errors.push({
     ...muster.place('founders'),
     message: `names ${new Set(founders).size}, but ${quorum} are needed to found a cluster of ${expect}`,
     hint: 'name more of the machines of the first day, or leave it out',

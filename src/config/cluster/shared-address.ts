@@ -41,21 +41,21 @@ interface Cluster {
 
 /** Reads the virtual IP from `address` or the Kairos key `kubevip.eip`. muster manages it without kube-vip. */
 export function readSharedAddress(
-  { muster, kairos, faults, foundingFaults, advice }: KubernetesInputs,
+  { muster, kairos, errors, bootstrapErrors, advice }: KubernetesInputs,
   cluster: Cluster,
 ): { address?: string } {
   const { values } = muster
   const { eip, enabled } = kairos.draft.k3s.kubevip
-  const theirs = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
-  const address = values.address ?? theirs
+  const fromKairos = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
+  const address = values.address ?? fromKairos
   if (address === null) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which people reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr))
-    faults.push({ ...place, message: `is in ${cluster.vpnCidr}, the range of the mesh`, hint })
+    errors.push({ ...place, message: `is in ${cluster.vpnCidr}, the range of the mesh`, hint })
   const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))
   if (taken !== undefined)
-    foundingFaults.push({
+    bootstrapErrors.push({
       ...place,
       message: `is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}`,
       hint,

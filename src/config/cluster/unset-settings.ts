@@ -5,11 +5,11 @@ import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 
 export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
-  const theirs = new Set(
+  const fromKairos = new Set(
     KAIROS_TABLE.flatMap(({ key, becomes }) =>
       becomes === null || kairos.place(key).file === null ? [] : [becomes],
     ),
   )
-  const isSaid = (key: string): boolean => muster.isNamed(key) || theirs.has(key)
-  return settingsWhere(({ keys }) => !keys.some(isSaid))
+  const isSet = (key: string): boolean => muster.isNamed(key) || fromKairos.has(key)
+  return settingsWhere(({ keys }) => !keys.some(isSet))
 }

@@ -13,7 +13,7 @@ import { ConfigDocument } from '../reading/document.ts'
 import { takeManifests } from './disk-manifests.ts'
 import { type NamedFile, plainPasswordErrors, takeSecretFiles } from './encrypted-files.ts'
 
-interface ForDisk {
+interface DiskConfig {
   readonly config: NodeConfig
   readonly text: string
   readonly blocks: CloudConfig
@@ -40,33 +40,33 @@ export function readDiskConfig(
   path: string,
   isAlone: boolean,
   env: Readonly<Record<string, string | undefined>>,
-): ForDisk {
-  const faults: ConfigIssue[] = []
-  const source = readConfigFile(path, false, faults)
-  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
-  const named = filesIn(document?.block('muster', faults), ['muster'])
+): DiskConfig {
+  const errors: ConfigIssue[] = []
+  const source = readConfigFile(path, false, errors)
+  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
+  const named = filesIn(document?.block('muster', errors), ['muster'])
   // Referenced files are checked later, after the operating system has been unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())
-  if (source === null || document === null) throw new ConfigError(faults)
+  if (source === null || document === null) throw new ConfigError(errors)
   const { file, isCloudConfig } = document
   if (!isCloudConfig) {
     const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
-    faults.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
+    errors.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
   }
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined
   const { text, files: manifestFiles, taken } = takeManifests(source.text, config.manifests)
   const left = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
   const secret = left.filter(({ at }) => isEncrypted && !isTokenFile(at))
-  const oemFiles = new Map([...manifestFiles, ...takeSecretFiles(secret, review, faults)])
-  if (isEncrypted) faults.push(...plainPasswordErrors(review))
+  const oemFiles = new Map([...manifestFiles, ...takeSecretFiles(secret, review, errors)])
+  if (isEncrypted) errors.push(...plainPasswordErrors(review))
   const others = left.filter((one) => !secret.includes(one) || isAbsolute(one.file))
   for (const { at, file } of others) {
     const isToken = isTokenFile(at)
     if (!isToken && isAbsolute(file)) continue
-    faults.push({
+    errors.push({
       ...document.place(at),
       message: 'names a file that the machines will not have',
       hint: isToken
@@ -80,9 +80,9 @@ export function readDiskConfig(
     const message =
       'is for one machine (`expect` is 1): each machine that boots from this disk would form its own cluster'
     const hint = `make a new token: \`muster token new --expect 3 --network ${config.settings.network}\`; if there will be only one machine, add --one-machine`
-    faults.push({ ...document.place(['muster', 'token']), message, hint })
+    errors.push({ ...document.place(['muster', 'token']), message, hint })
   }
-  if (faults.length > 0) throw new ConfigError(faults)
+  if (errors.length > 0) throw new ConfigError(errors)
   const ours = ['muster', ...KAIROS_BLOCKS]
   const { config: machine, faults: machineErrors } = review
   if (machine.network !== undefined && !isAlone)
@@ -103,7 +103,7 @@ export function readDiskConfig(
     manifests: others.filter(({ at }) => isManifest(at)).map(({ file }) => file),
     checkManifests: (inImage) =>
       readWith(inImage).advice.filter(({ message }) =>
-        config.advice.every((told) => told.message !== message),
+        config.advice.every((known) => known.message !== message),
       ),
   }
 }

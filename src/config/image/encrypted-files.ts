@@ -11,31 +11,31 @@ export interface NamedFile {
 }
 
 /** Matches paths that would escape /oem, be read as configuration, or collide with the machine's own files. */
-const UNFIT =
+const FORBIDDEN_PATH =
   /^\.|\.ya?ml$|^(encrypted|grubenv|factory-reset|boot-deadline|carried\.json|muster-(cluster|rejoin))(\/|$)/
 
 /** Reads the secret files next to the cloud-config, and returns their contents by relative path. */
 export function takeSecretFiles(
   named: readonly NamedFile[],
   { document }: MachineReview,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
 ): Map<string, string> {
   const files = new Map<string, string>()
   for (const { at, file } of named) {
     const place = document.place(at)
     if (isAbsolute(file) && at.at(-1) === 'ca_file') continue
-    if (isAbsolute(file) || UNFIT.test(normalize(file))) {
+    if (isAbsolute(file) || FORBIDDEN_PATH.test(normalize(file))) {
       const message = isAbsolute(file)
         ? 'names a file of the system, which is not encrypted'
         : 'cannot have this name in /oem'
-      faults.push({
+      errors.push({
         ...place,
         message,
         hint: 'put it beside the cloud-config, and write a path such as secrets/s3-keys',
       })
       continue
     }
-    const read = readConfigFile(besideFile(document.file, file), false, faults, place)
+    const read = readConfigFile(besideFile(document.file, file), false, errors, place)
     if (read !== null) files.set(normalize(file), read.text)
   }
   return files

@@ -45,7 +45,7 @@ const image = z.strictObject({
 const schema = z.object({ packages: z.array(packageName).nullish(), image: image.nullish() })
 
 /** The expected type and an example of each key, for error messages. */
-const FORMS: Readonly<Record<string, readonly [string, string]>> = {
+const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
   packages: ['a list of the names of Debian packages, without versions', 'packages: [htop, restic]'],
   image: ['a map', 'image: {files: files}'],
   files: ['the path of a folder', 'files: files'],
@@ -56,18 +56,18 @@ const FORMS: Readonly<Record<string, readonly [string, string]>> = {
 
 /** @throws ConfigError */
 export function readSystemRecipe(path: string): SystemRecipe {
-  const faults: ConfigIssue[] = []
-  const source = readConfigFile(path, false, faults)
-  const document = source === null ? null : ConfigDocument.parse(source, RECIPE_KEYS, faults)
-  if (document === null) throw new ConfigError(faults)
+  const errors: ConfigIssue[] = []
+  const source = readConfigFile(path, false, errors)
+  const document = source === null ? null : ConfigDocument.parse(source, RECIPE_KEYS, errors)
+  if (document === null) throw new ConfigError(errors)
   const { data, error } = schema.safeParse(
-    Object.fromEntries(RECIPE_KEYS.map((key) => [key, document.block(key, faults)])),
+    Object.fromEntries(RECIPE_KEYS.map((key) => [key, document.block(key, errors)])),
   )
-  for (const issue of error?.issues ?? []) faults.push(...errorsOf(issue, document))
+  for (const issue of error?.issues ?? []) errors.push(...errorsOf(issue, document))
   const named = data?.image?.files
   const files = named === undefined ? null : resolve(dirname(path), named)
-  if (files !== null) faults.push(...folderErrors(files, resolve(path), document))
-  if (data === undefined || faults.length > 0) throw new ConfigError(faults)
+  if (files !== null) errors.push(...folderErrors(files, resolve(path), document))
+  if (data === undefined || errors.length > 0) throw new ConfigError(errors)
   return {
     packages: data.packages ?? [],
     files,
@@ -82,14 +82,15 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
     const hint = `the keys here are ${Object.keys(image.shape).join(', ')}`
     return issue.keys.map((key) => ({ ...document.place(['image', key]), message: 'unknown key', hint }))
   }
-  const [form, example] = FORMS[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
+  const [form, example] =
+    EXPECTED_TYPES[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
   return [
     { ...document.place(issue.path), message: `must be ${form}`, hint: `write, for example, \`${example}\`` },
   ]
 }
 
 /** Directories of the image that are hidden by mounts on a running machine. */
-const COVERED = ['usr/local', 'oem', 'tmp', 'run']
+const MOUNT_POINTS = ['usr/local', 'oem', 'tmp', 'run']
 
 function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {
   const place = document.place(['image', 'files'])
@@ -101,7 +102,7 @@ function folderErrors(folder: string, cloudConfig: string, document: ConfigDocum
     const message = 'has this file in it, whose token would get into the system and into every upgrade'
     return [{ ...place, message, hint: 'name a folder of its own, such as `files`' }]
   }
-  return COVERED.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
+  return MOUNT_POINTS.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
     ...place,
     message: `machines would not see what is in ${folder}/${name}: they mount something else on /${name}`,
     hint: 'put programs into usr/bin, and settings into etc',

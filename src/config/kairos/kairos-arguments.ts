@@ -38,15 +38,15 @@ export const argumentsEntry = (key: string, becomes: string, role: Role): Kairos
     const words = allWords(value)
     if (words === null) return 'has an unclosed quote'
     if (words.some((word) => holdsToken(word))) return 'contains a network token'
-    const datastore = separated(words).mine.find(({ name }) => name === 'datastore-endpoint')?.value
+    const datastore = splitReservedFlags(words).mine.find(({ name }) => name === 'datastore-endpoint')?.value
     return (
-      words.map(argumentError).find((fault) => fault !== null) ??
+      words.map(argumentError).find((error) => error !== null) ??
       (datastore ? externalDbError(datastore) : null)
     )
   },
   take: (value, { k3s }, warn) => {
     const words = Array.isArray(value) ? (allWords(value) ?? []) : []
-    const { kept, mine } = separated(words)
+    const { kept, mine } = splitReservedFlags(words)
     const target = role(k3s)
     if (target === null || words.length === 0) return
     if (kept.length > 0) target.args = kept
@@ -61,7 +61,10 @@ interface MusterFlag {
 }
 
 /** Separates the flags that muster manages from the rest. Drops empty flags, which the Kairos reference contains. */
-function separated(words: readonly string[]): { readonly kept: string[]; readonly mine: MusterFlag[] } {
+function splitReservedFlags(words: readonly string[]): {
+  readonly kept: string[]
+  readonly mine: MusterFlag[]
+} {
   const kept: string[] = []
   const mine: MusterFlag[] = []
   for (let at = 0; at < words.length; at++) {
@@ -114,8 +117,8 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
     const texts = textsOf(value)
     if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'
     for (const name of Object.keys(texts)) {
-      const fault = variableError(name)
-      if (fault !== null) return `${shown(name)} ${fault}`
+      const error = variableError(name)
+      if (error !== null) return `${shown(name)} ${error}`
     }
     const datastore = texts.K3S_DATASTORE_ENDPOINT
     return datastore ? externalDbError(datastore) : null

@@ -3,9 +3,9 @@ import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import {
   type ConfigIssue,
   type ConfigLocation,
-  KEYS_TOLD,
   keyText,
   locationText,
+  REPORTED_KEYS_MAX,
   shown,
 } from '../config-error.ts'
 import type { ConfigDocument } from '../reading/document.ts'
@@ -20,7 +20,7 @@ import {
   type KairosDraft,
 } from './kairos.ts'
 
-interface Given {
+interface LocatedValue {
   readonly value: unknown
   readonly place: ConfigLocation
 }
@@ -40,14 +40,14 @@ export interface KairosReading {
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   named: (musterKey: string) => boolean,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
 ): KairosReading {
   const warnings: HostProblem[] = []
   const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
     warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
   }
-  const before = faults.length
-  const given = new Map<string, Given>()
+  const before = errors.length
+  const given = new Map<string, LocatedValue>()
   const unknown: { readonly place: ConfigLocation; readonly hint: string }[] = []
   let hasP2p = false
   // Kairos blocks outside a cloud-config have already been reported as errors.
@@ -55,11 +55,11 @@ export function readKairosBlocks(
     const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
     for (const block of new Set(blocks)) {
       hasP2p ||= block === 'p2p'
-      const collect = new Collector(document, given, faults, (place, name, hint) => {
+      const collect = new Collector(document, given, errors, (place, name, hint) => {
         unknown.push({ place, hint })
         warn(place, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
       })
-      collect.section(document.block(block, faults), [block])
+      collect.section(document.block(block, errors), [block])
       if (collect.passedOver > 0) {
         const message = `has ${collect.passedOver} more keys that are not Kairos keys`
         warn(document.place([block]), 'config.ignored', message, 'is this the right file?')
@@ -79,11 +79,11 @@ export function readKairosBlocks(
       continue
     }
     // Kairos is written in Go, and treats an empty string as unset.
-    const isSaid = found !== undefined && found.value !== ''
-    const message = isSaid ? entry.fault(found.value) : null
+    const isSet = found !== undefined && found.value !== ''
+    const message = isSet ? entry.fault(found.value) : null
     if (message !== null)
-      faults.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
-    const value = isSaid && message === null ? found.value : undefined
+      errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
+    const value = isSet && message === null ? found.value : undefined
     entry.take(value, draft, (code, text, hint) => warn(place, code, text, hint))
   }
   countMasters(draft, given)
@@ -93,20 +93,20 @@ export function readKairosBlocks(
     given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !asksForNothing(given.get(key)?.value)),
     place: (key) => given.get(key)?.place ?? { file: null, line: null, key },
     isFaulty: (key) =>
-      faults.slice(before).some((fault) => fault.key !== null && `${key}.`.startsWith(`${fault.key}.`)),
+      errors.slice(before).some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
     meant: (key) => unknown.find(({ hint }) => hint === `did you mean ${key}?`)?.place ?? null,
   }
 }
 
 /** Raises the expected machine count to `master_nodes` + 1, because Kairos waits for that many machines. */
-function countMasters(draft: KairosDraft, given: ReadonlyMap<string, Given>): void {
+function countMasters(draft: KairosDraft, given: ReadonlyMap<string, LocatedValue>): void {
   const masters = numberOf(given.get('p2p.auto.ha.master_nodes')?.value)
   if (draft.expect === null || typeof masters !== 'number') return
   if (draft.servers === 1 || masters < draft.expect.count) return
   draft.expect = { count: masters + 1, isFrom: 'master_nodes' }
 }
 
-function joined(under: unknown, over: unknown): unknown {
+function mergeValues(under: unknown, over: unknown): unknown {
   if (Array.isArray(under) && Array.isArray(over)) {
     const before = new Set<unknown>(under)
     return [...under, ...over.filter((item) => !before.has(item))]
@@ -114,7 +114,7 @@ function joined(under: unknown, over: unknown): unknown {
   if (!isMap(under) || !isMap(over)) return over
   const keys = [...new Set([...Object.keys(under), ...Object.keys(over)])]
   return Object.fromEntries(
-    keys.map((key) => [key, key in over ? joined(under[key], over[key]) : under[key]]),
+    keys.map((key) => [key, key in over ? mergeValues(under[key], over[key]) : under[key]]),
   )
 }
 
@@ -123,21 +123,21 @@ const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
 
 class Collector {
   readonly #document: ConfigDocument
-  readonly #given: Map<string, Given>
-  readonly #faults: ConfigIssue[]
+  readonly #given: Map<string, LocatedValue>
+  readonly #errors: ConfigIssue[]
   readonly #unknown: (place: ConfigLocation, name: string, hint: string) => void
-  #told = 0
+  #reported = 0
   passedOver = 0
 
   constructor(
     document: ConfigDocument,
-    given: Map<string, Given>,
-    faults: ConfigIssue[],
+    given: Map<string, LocatedValue>,
+    errors: ConfigIssue[],
     unknown: (place: ConfigLocation, name: string, hint: string) => void,
   ) {
     this.#document = document
     this.#given = given
-    this.#faults = faults
+    this.#errors = errors
     this.#unknown = unknown
   }
 
@@ -145,7 +145,7 @@ class Collector {
     if (data === undefined || data === null) return
     const place = this.#document.place(path)
     if (typeof data !== 'object' || Array.isArray(data)) {
-      this.#faults.push({
+      this.#errors.push({
         ...place,
         message: `must be a map of settings, not ${shown(data)}`,
         hint: 'see the Kairos documentation for this block',
@@ -161,12 +161,12 @@ class Collector {
     if (KAIROS_TABLE.some((candidate) => candidate.key === key)) {
       if (value === null) return
       const place = this.#document.place(path)
-      this.#given.set(key, { value: joined(this.#given.get(key)?.value, value), place })
+      this.#given.set(key, { value: mergeValues(this.#given.get(key)?.value, value), place })
     } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
       this.section(value, path)
-    } else if (this.#told === KEYS_TOLD) this.passedOver += 1
+    } else if (this.#reported === REPORTED_KEYS_MAX) this.passedOver += 1
     else {
-      this.#told += 1
+      this.#reported += 1
       // Kairos ignores unknown keys, so a file with such keys must work here too.
       const [block = '', ...rest] = path
       const known = KAIROS_TABLE.flatMap((entry) =>

@@ -114,7 +114,7 @@ function entry<T>(
 }
 
 /** Go's YAML parser accepts numbers and booleans as strings. */
-const words = z.preprocess(
+const lenientString = z.preprocess(
   (value) => (typeof value === 'number' || typeof value === 'boolean' ? String(value) : value),
   z.string(),
 )
@@ -139,7 +139,7 @@ export function asksForNothing(value: unknown): boolean {
   return value === undefined || value === null || value === false || value === ''
 }
 
-const OWN_WORDS =
+const USE_DISTRIBUTION_HINT =
   'use muster.distribution.args and .env instead, and the same keys under muster.distribution.agent'
 
 const DISTRIBUTION_KEYS = ['env', 'args', 'replace_env', 'replace_args']
@@ -166,7 +166,7 @@ const kubevipText = (key: 'interface' | 'version' | 'image', longest: number): K
     `kubevip.${key}`,
     `distribution.kubevip.${key}`,
     'a string',
-    words.refine((value) => value.length <= longest && !holdsToken(value)),
+    lenientString.refine((value) => value.length <= longest && !holdsToken(value)),
     (value, draft) => {
       if (value !== undefined && value !== '') draft.k3s.kubevip[key] = value
     },
@@ -174,14 +174,14 @@ const kubevipText = (key: 'interface' | 'version' | 'image', longest: number): K
 
 /** The translation of each Kairos key. Order matters, because entries read what earlier entries have stored. */
 export const KAIROS_TABLE: readonly KairosEntry[] = [
-  entry('p2p.network_token', 'token', 'a token', words, (value, draft) => {
+  entry('p2p.network_token', 'token', 'a token', lenientString, (value, draft) => {
     draft.token = value ?? null
   }),
   entry(
     'p2p.network_id',
     null,
     'a name',
-    words.refine((name) => !holdsToken(name)),
+    lenientString.refine((name) => !holdsToken(name)),
     (value, draft) => {
       draft.networkId = value ?? null
     },
@@ -328,7 +328,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     if (k3s.agent.enabled) k3s.agent.replaceEnv = value ?? null
   }),
   ...['k0s', 'k0s-worker'].flatMap((block) =>
-    DISTRIBUTION_KEYS.map((key) => ignored(`${block}.${key}`, OWN_WORDS)),
+    DISTRIBUTION_KEYS.map((key) => ignored(`${block}.${key}`, USE_DISTRIBUTION_HINT)),
   ),
   entry(
     'kubevip.eip',

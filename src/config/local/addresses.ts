@@ -31,8 +31,8 @@ export function rendezvousError(text: string): string | null {
 }
 
 export function listenError(text: string): string | null {
-  const fault = peerError(text)
-  if (fault !== null) return fault
+  const issue = peerError(text)
+  if (issue !== null) return issue
   return ipOf(parseAddress(text)) === null
     ? `must be an IP address of this machine, not ${shown(text)}`
     : null

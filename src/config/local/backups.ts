@@ -29,15 +29,15 @@ const BACKUP_DEFAULTS = {
 } as const
 
 const DAY_MS = 86_400_000
-const EVERY_LEAST_MS = 60_000
-const CLOCK = /^([01]\d|2[0-3]):([0-5]\d)$/
+const INTERVAL_MIN_MS = 60_000
+const TIME_OF_DAY = /^([01]\d|2[0-3]):([0-5]\d)$/
 
 export const backupKeys = () => ({
-  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= EVERY_LEAST_MS, {
+  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= INTERVAL_MIN_MS, {
     error: 'must be at least a minute, or 0s for no schedule',
   }),
   at: checked('a time of day such as 03:00', (value) =>
-    CLOCK.test(value) ? null : 'must be a time of day in UTC, such as 03:00',
+    TIME_OF_DAY.test(value) ? null : 'must be a time of day in UTC, such as 03:00',
   ).transform((value) => {
     const [hours = 0, minutes = 0] = value.split(':').map(Number)
     return (hours * 60 + minutes) * 60_000
@@ -50,7 +50,7 @@ export const backupKeys = () => ({
 })
 
 function addressError(value: string): string | null {
-  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isOfBucket(value))
+  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value))
     return 'is not the address of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
   const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
@@ -59,7 +59,7 @@ function addressError(value: string): string | null {
     : null
 }
 
-function isOfBucket(address: string): boolean {
+function isBucketUrl(address: string): boolean {
   try {
     return possibleBuckets(address).length > 0
   } catch {
@@ -69,30 +69,30 @@ function isOfBucket(address: string): boolean {
 
 interface Inputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
-export function readBackups({ muster, faults, warnings }: Inputs): BackupConfig {
+export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig {
   const { every: given, at, keep, folder, s3, s3_region, s3_credentials_file } = muster.values.backups ?? {}
   const every = given ?? 0
-  const fault = (key: string, message: string, hint: string): void => {
-    faults.push({ ...muster.place(`backups.${key}`), message, hint })
+  const addError = (key: string, message: string, hint: string): void => {
+    errors.push({ ...muster.place(`backups.${key}`), message, hint })
   }
   if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0)))
-    fault(
+    addError(
       'at',
       'needs an `every` that divides a day evenly or is a number of whole days',
       'write every: 24h, 12h, 8h, 6h or 48h, for example',
     )
   if (s3 !== undefined && s3_credentials_file === undefined)
-    fault(
+    addError(
       's3',
       'needs credentials',
       'write s3_credentials_file: a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
     )
   if (!muster.isNamed('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined)
-    fault(
+    addError(
       s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
       'has no effect without s3',
       'set s3 too: the address of the bucket',
@@ -128,12 +128,12 @@ function keysWarnings(file: string): HostProblem[] {
       message: `${file} holds the credentials for the backups’ bucket, and every user of this machine can read it`,
       hint: `chmod 600 ${file}`,
     })
-  const remark = warningOn(file)
-  if (remark !== null)
+  const warning = warningOn(file)
+  if (warning !== null)
     warnings.push({
       code: 'config.backup-keys',
       severity: 'warning',
-      message: remark,
+      message: warning,
       hint: 'give muster a file (0600) of its own, with aws_access_key_id = … and aws_secret_access_key = …',
     })
   return warnings

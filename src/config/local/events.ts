@@ -40,28 +40,28 @@ function webhookError(value: string): string | null {
 
 interface Inputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
 export function readEvents(inputs: Inputs): EventSettings | null {
-  const { muster, faults } = inputs
+  const { muster, errors } = inputs
   const { webhook, key_file: named, format: given } = muster.values.events ?? {}
   if (webhook === undefined) {
     const there = named === undefined ? 'format' : 'key_file'
     if ((named ?? given) === undefined) return null
     const hint = 'set webhook to the address that gets the events'
-    faults.push({ ...muster.place(`events.${there}`), message: 'needs webhook too', hint })
+    errors.push({ ...muster.place(`events.${there}`), message: 'needs webhook too', hint })
     return null
   }
   const format = given ?? formatAt(webhook, named !== undefined)
   if (format === 'ntfy' && new URL(webhook).pathname === '/') {
     const hint = 'write it as in the app on your phone: https://ntfy.sh/TOPIC'
-    faults.push({ ...muster.place('events.webhook'), message: 'has no ntfy topic', hint })
+    errors.push({ ...muster.place('events.webhook'), message: 'has no ntfy topic', hint })
     return null
   }
   if (format === 'json' && named === undefined) {
-    faults.push({
+    errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
       hint: 'with the key the receiver checks that an event comes from here; `openssl rand -hex 32` makes one. For a phone or a chat, set format to ntfy or slack instead',
@@ -82,10 +82,10 @@ function formatAt(webhook: string, hasKey: boolean): EventFormat {
   return hostname === 'ntfy.sh' && !hasKey ? 'ntfy' : 'json'
 }
 
-function readKey(named: string, { muster, faults, warnings }: Inputs): Secret<string> | null {
+function readKey(named: string, { muster, errors, warnings }: Inputs): Secret<string> | null {
   const place = muster.place('events.key_file')
   const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, faults, place, KEY_BYTES_MAX)
+  const source = readConfigFile(file, false, errors, place, KEY_BYTES_MAX)
   if (source === null) return null
   const key = secretOf(source.text)
   if (key === null || key.length < KEY_MIN) {
@@ -93,7 +93,7 @@ function readKey(named: string, { muster, faults, warnings }: Inputs): Secret<st
       key === null
         ? 'has several lines, but must contain only the key'
         : `does not contain a key of at least ${KEY_MIN} characters`
-    faults.push({ file, line: null, key: null, message, hint: '`openssl rand -hex 32` makes a good one' })
+    errors.push({ file, line: null, key: null, message, hint: '`openssl rand -hex 32` makes a good one' })
     return null
   }
   if (source.isPublic) {

@@ -20,28 +20,28 @@ export function externalDbError(value: string): string | null {
 export interface ExternalDbInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
 export function readExternalDb({
   muster,
   kairos,
-  faults,
+  errors,
   warnings,
 }: ExternalDbInputs): Secret<string> | null {
   const { external_db: own, external_db_file: named } = muster.values.distribution ?? {}
   const place = muster.place('distribution.external_db_file')
   if (own !== undefined && named !== undefined) {
     const there = locationText(muster.place('distribution.external_db'))
-    faults.push({
+    errors.push({
       ...place,
       message: `names a file, but an address is also set in ${there}`,
       hint: 'keep one of the two',
     })
     return null
   }
-  if (named !== undefined) return readFrom(named, place, faults, warnings)
+  if (named !== undefined) return readFrom(named, place, errors, warnings)
   const text = own ?? kairos.draft.k3s.externalDb
   return text === null ? null : new Secret(text)
 }
@@ -49,18 +49,18 @@ export function readExternalDb({
 function readFrom(
   named: string,
   place: ConfigLocation,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   warnings: HostProblem[],
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, faults, place, BYTES_MAX)
+  const source = readConfigFile(file, false, errors, place, BYTES_MAX)
   if (source === null) return null
   const [line = ''] = withoutComments(source.text).split('\n')
   const text = bareValue(line)
   const message = text === '' ? 'does not contain the address of a datastore' : externalDbError(text)
   if (message !== null) {
     const hint = 'write it as for k3s’ flag --datastore-endpoint'
-    faults.push({ file, line: null, key: null, message, hint })
+    errors.push({ file, line: null, key: null, message, hint })
     return null
   }
   if (source.isPublic) warnings.push(readableByAll(file))
@@ -72,12 +72,12 @@ export function publicDatabaseWarnings(
   muster: MergedConfig,
   kairos: KairosReading,
 ): HostProblem[] {
-  const holders = [
+  const secretFiles = [
     muster.place('distribution.external_db').file,
     kairos.place(kairos.draft.k3s.externalDbKey).file,
   ]
   return documents
-    .filter(({ file, isPublic }) => isPublic && holders.includes(file))
+    .filter(({ file, isPublic }) => isPublic && secretFiles.includes(file))
     .map(({ file }) => readableByAll(file))
 }
 

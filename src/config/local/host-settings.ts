@@ -89,7 +89,7 @@ export interface HostInputs {
   readonly root: string
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
@@ -105,7 +105,7 @@ export const stateDirectoryOf = (
   )
 
 /** Warns that muster needs a peer or rendezvous address to connect sites, whereas Kairos uses a public DHT. */
-function warnOfOneLan({ muster, kairos, warnings }: HostInputs): void {
+function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
   if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
   const place = ['p2p.dht_enabled', 'p2p.disable_dht'].map(kairos.place).find(({ file }) => file !== null)
@@ -118,15 +118,15 @@ function warnOfOneLan({ muster, kairos, warnings }: HostInputs): void {
 }
 
 export function readHostSettings(inputs: HostInputs): HostSettings {
-  const { flags, env, muster, kairos, faults } = inputs
+  const { flags, env, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
   const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? DEFAULTS.socket)
-  const fault = (key: string, message: string, hint: string): void => {
-    faults.push({ ...NOWHERE, key, message, hint })
+  const addError = (key: string, message: string, hint: string): void => {
+    errors.push({ ...NOWHERE, key, message, hint })
   }
   if (Buffer.byteLength(socketPath) > SOCKET_PATH_MAX) {
     const key = flags.socket === undefined ? 'MUSTER_SOCKET' : '--socket'
-    fault(
+    addError(
       key,
       `must not be longer than ${SOCKET_PATH_MAX} bytes`,
       'use a shorter path, such as /run/muster.sock',
@@ -134,13 +134,13 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   }
   if (flags.interfaceName !== undefined && !INTERFACE_PATTERN.test(flags.interfaceName)) {
     const message = `is not a valid interface name: ${shown(flags.interfaceName)}`
-    fault('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
+    addError('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
   }
   for (const address of flags.listen ?? []) {
     const message = listenError(address)
-    if (message !== null) fault('--listen', message, 'write IP or IP:PORT, such as 0.0.0.0')
+    if (message !== null) addError('--listen', message, 'write IP or IP:PORT, such as 0.0.0.0')
   }
-  warnOfOneLan(inputs)
+  warnIfLanOnly(inputs)
   return {
     stateDirectory: stateDirectoryOf(inputs, state),
     socketPath,
@@ -161,7 +161,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     origin: {
       caFile: readCaFile(inputs),
       proxies: new Secret(proxiesIn(env)),
-      k3s: new Secret(readReleaseSource(env, faults)),
+      k3s: new Secret(readReleaseSource(env, errors)),
     },
     contentRate: content?.rate ?? null,
     backups: readBackups(inputs),
@@ -183,9 +183,9 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
 }
 
 /** Validates the CA file at startup. Otherwise a typo would surface at the next download, perhaps months later. */
-function readCaFile({ muster, faults }: HostInputs): string | null {
+function readCaFile({ muster, errors }: HostInputs): string | null {
   const path = muster.values.origin?.ca_file
-  return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), faults)
+  return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), errors)
 }
 
 const PROXY_VARIABLES = ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'] as const

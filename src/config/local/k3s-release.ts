@@ -5,19 +5,19 @@ import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-export function readReleaseSource(env: Variables, faults: ConfigIssue[]): ReleaseSource {
+export function readReleaseSource(env: Variables, errors: ConfigIssue[]): ReleaseSource {
   // Empty variables count as unset, because service managers pass empty variables.
   const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
   return {
-    address: mirror ? readMirror(mirror, faults) : OFFICIAL_K3S.address,
-    tested: tested ? readTested(tested, faults) : OFFICIAL_K3S.tested,
+    address: mirror ? readMirror(mirror, errors) : OFFICIAL_K3S.address,
+    tested: tested ? readTested(tested, errors) : OFFICIAL_K3S.tested,
   }
 }
 
-function readMirror(text: string, faults: ConfigIssue[]): string | null {
+function readMirror(text: string, errors: ConfigIssue[]): string | null {
   if (text === 'off') return null
   if (/^https?:\/\/[^\s?#]+$/.test(text) && URL.canParse(text)) return text.replace(/\/+$/, '')
-  faults.push({
+  errors.push({
     ...NOWHERE,
     key: 'MUSTER_K3S_MIRROR',
     message: 'must be an http or https address without a query, or off',
@@ -27,12 +27,12 @@ function readMirror(text: string, faults: ConfigIssue[]): string | null {
 }
 
 /** Parses MUSTER_K3S_TESTED, which describes a custom k3s build: `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`. */
-function readTested(text: string, faults: ConfigIssue[]): ReleaseSource['tested'] {
+function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))
   if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null))
     return { version, sha256: Object.fromEntries(pins.map(([, arch, sha256]) => [arch, sha256])) }
-  faults.push({
+  errors.push({
     ...NOWHERE,
     key: 'MUSTER_K3S_TESTED',
     message: 'must be a release of k3s, followed by its checksums if they are known',

@@ -90,28 +90,28 @@ export function osKeys() {
 
 interface OsInputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
 export function readOs(inputs: OsInputs): OsSettings {
-  const { os: said } = inputs.muster.values
+  const { os: configured } = inputs.muster.values
   return {
     ...readSlots(inputs),
-    keys: said?.keys ?? [],
+    keys: configured?.keys ?? [],
     health: {
-      commands: said?.health ?? [],
-      timeoutMs: said?.health_timeout || OS_DEFAULTS.healthTimeoutMs,
+      commands: configured?.health ?? [],
+      timeoutMs: configured?.health_timeout || OS_DEFAULTS.healthTimeoutMs,
     },
-    drainTimeoutMs: said?.drain_timeout ?? OS_DEFAULTS.drainTimeoutMs,
-    acceptDowntime: said?.accept_downtime ?? false,
-    onlyMusterReboots: said?.only_muster_reboots ?? false,
-    kubernetes: said?.kubernetes ?? true,
+    drainTimeoutMs: configured?.drain_timeout ?? OS_DEFAULTS.drainTimeoutMs,
+    acceptDowntime: configured?.accept_downtime ?? false,
+    onlyMusterReboots: configured?.only_muster_reboots ?? false,
+    kubernetes: configured?.kubernetes ?? true,
     registries: readRegistries(inputs),
   }
 }
 
-function readSlots({ muster, faults, warnings }: OsInputs): SlotsSettings {
+function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
   const { slots = OS_DEFAULTS.slots, exec = null, talos_node: talosNode = null } = muster.values.os ?? {}
   const settings = { slots, exec, talosNode }
   const needs = [
@@ -121,14 +121,14 @@ function readSlots({ muster, faults, warnings }: OsInputs): SlotsSettings {
   for (const { kind, key, value, what } of needs) {
     if (slots === kind && value === null) {
       const message = `is ${kind}, but os.${key} is not set`
-      faults.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${what}` })
+      errors.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${what}` })
     } else if (value !== null && !['auto', 'none', kind].includes(slots)) {
       const message = `has no effect: os.slots is ${slots}`
       const hint = `remove it, or set os.slots to ${kind}, which uses it`
-      faults.push({ ...muster.place(`os.${key}`), message, hint })
+      errors.push({ ...muster.place(`os.${key}`), message, hint })
     }
   }
-  if (exec !== null && !isProgram(exec)) {
+  if (exec !== null && !isExecutable(exec)) {
     warnings.push({
       code: 'config.no-program',
       severity: 'warning',
@@ -140,7 +140,7 @@ function readSlots({ muster, faults, warnings }: OsInputs): SlotsSettings {
 }
 
 /** Whether the file is executable. Callers only warn, because its disk may not be mounted yet. */
-function isProgram(path: string): boolean {
+function isExecutable(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
     return true
@@ -151,17 +151,17 @@ function isProgram(path: string): boolean {
 
 /** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
 function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings> {
-  const { muster, faults } = inputs
+  const { muster, errors } = inputs
   const place = muster.place('os.registries')
   const read = new Map<string, RegistrySettings>()
   for (const { host, mirror, username, password_file: file, ca_file: caFile } of muster.values.os
     ?.registries ?? []) {
     const name = host === undefined ? null : (parseReference(`${host}/any/image`)?.registry ?? null)
-    const fault = (message: string, hint: string): void => void faults.push({ ...place, message, hint })
-    if (name === null) fault('has an entry without a host', 'add host: the registry that the entry is for')
-    else if (read.has(name)) fault(`has two entries for ${host}`, 'keep one of the two')
+    const addError = (message: string, hint: string): void => void errors.push({ ...place, message, hint })
+    if (name === null) addError('has an entry without a host', 'add host: the registry that the entry is for')
+    else if (read.has(name)) addError(`has two entries for ${host}`, 'keep one of the two')
     if ((username === undefined) !== (file === undefined)) {
-      fault(
+      addError(
         `has ${file === undefined ? 'a user name without a password' : 'a password without a user name'}`,
         'set both username and password_file, or neither',
       )
@@ -173,7 +173,7 @@ function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings>
       mirror: mirror ?? null,
       username: username ?? null,
       password,
-      caFile: caFile === undefined ? null : readCaCertificates(caFile, place, faults),
+      caFile: caFile === undefined ? null : readCaCertificates(caFile, place, errors),
     })
   }
   return read
@@ -184,13 +184,13 @@ const CA_BYTES_MAX = 4 * 1024 * 1024
 export function readCaCertificates(
   path: string,
   place: ConfigLocation,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
 ): string | null {
-  const found = readConfigFile(path, false, faults, place, CA_BYTES_MAX)?.text
+  const found = readConfigFile(path, false, errors, place, CA_BYTES_MAX)?.text
   if (found === undefined) return null
   if (found.includes('-----BEGIN CERTIFICATE-----')) return path
   const hint = 'name a PEM file with the certificate of your certificate authority'
-  faults.push({ ...place, message: `names a file without a certificate: ${path}`, hint })
+  errors.push({ ...place, message: `names a file without a certificate: ${path}`, hint })
   return null
 }
 
@@ -198,10 +198,10 @@ function readPassword(
   named: string,
   login: Login,
   place: ConfigLocation,
-  { faults, warnings }: OsInputs,
+  { errors, warnings }: OsInputs,
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, faults, place, PASSWORD_BYTES_MAX)
+  const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
   const ofDocker = dockerPassword(source.text, login)
   // Only warn, because existing members that have such a file must still be able to start.
@@ -218,7 +218,7 @@ function readPassword(
   if (password === null || password === '') {
     const message =
       password === null ? 'has several lines, but must contain only the password' : 'contains no password'
-    faults.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
+    errors.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
     return null
   }
   if (source.isPublic) {

@@ -28,7 +28,7 @@ const LOGIN_KEYS = [
 ]
 const NETPLAN = 'run/netplan/50-cloud-config.yaml'
 const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
-const KEPT_NAME = 'usr/local/etc/hostname'
+const PERSISTENT_HOSTNAME = 'usr/local/etc/hostname'
 
 /** Whether this machine runs muster's own Debian image and its cloud-config boot script has started. */
 export const appliesCloudConfig = (root: string): boolean => existsSync(join(root, dirname(LOGIN_COPY)))
@@ -45,24 +45,24 @@ export interface Machine {
 /** Applies all valid keys of the cloud-config, and returns the errors in the other keys. */
 export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
-  const faults: ConfigIssue[] = []
+  const errors: ConfigIssue[] = []
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
   unpackCarried(root)
-  const { config, written } = readBoth(machine, faults)
-  write(join(root, LOGIN_COPY), isEncrypted(root) ? clearPart({ config, written }) : loginPart(written))
+  const { config, written } = readWithFallback(machine, errors)
+  write(join(root, LOGIN_COPY), isEncrypted(root) ? unencryptedPart({ config, written }) : loginPart(written))
   writeNetwork(machine, config)
   const { run, shut } = diskPlaces(root)
   if (existsSync(shut)) {
     const keys = [config, ...(config.users ?? [])].flatMap((owner) => owner.ssh_authorized_keys ?? [])
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
-    return faults
+    return errors
   }
   // Recovery skips `write_files` and commands, because they may be what broke the machine.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
-  if (isRecovery) return faults
+  if (isRecovery) return errors
   rename(machine, config)
   keepClearCopy(root)
-  return faults
+  return errors
 }
 
 /** Reads `disk_encryption` from /oem, not from an unconfirmed upgrade: a rollback must still unlock the disk. */
@@ -74,16 +74,16 @@ export const encryptionOf = (root: string) =>
 export function keepClearCopy(root: string): void {
   if (!isEncrypted(root)) return
   const { clear } = diskPlaces(root)
-  const faults: ConfigIssue[] = []
+  const errors: ConfigIssue[] = []
   const name = basename(CLOUD_CONFIG)
-  const now = clearPart(readMachineFile(join(root, CLOUD_CONFIG), faults))
-  const last = faults.length > 0 && readMachineFile(join(clear, name), []).written
+  const now = unencryptedPart(readMachineFile(join(root, CLOUD_CONFIG), errors))
+  const last = errors.length > 0 && readMachineFile(join(clear, name), []).written
   for (const [file, text] of [[name, yamlFor({ users: [], ...last, ...now })], clearRecord(root)] as const)
     if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
 }
 
 /** Returns the login settings without clear-text passwords, which a disk thief could use on other machines. */
-function clearPart({ config: { users, chpasswd }, written }: MachinePart): object {
+function unencryptedPart({ config: { users, chpasswd }, written }: MachinePart): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,
     hashed_passwd: passwordOf({ passwd, hashed_passwd })?.hashed_passwd,
@@ -96,14 +96,15 @@ function clearPart({ config: { users, chpasswd }, written }: MachinePart): objec
 }
 
 /** Regenerates the netplan configuration when a network interface appears after boot. */
-export const applyNetwork = (machine: Machine): void => writeNetwork(machine, readBoth(machine, []).config)
+export const applyNetwork = (machine: Machine): void =>
+  writeNetwork(machine, readWithFallback(machine, []).config)
 
 /** Reads the cloud-config. On errors, the previous boot's login settings fill the gaps, to avoid a lockout. */
-function readBoth({ root, takesLastNetwork }: Machine, faults: ConfigIssue[]): MachinePart {
-  const now = readMachineFile(machineFileOf(root), faults)
+function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
+  const now = readMachineFile(machineFileOf(root), errors)
   const last = readMachineFile(join(root, LOGIN_COPY), [])
   const merged = <Keys extends { readonly network?: unknown }>(before: Keys, after: Keys): Keys => ({
-    ...(faults.length > 0 && before),
+    ...(errors.length > 0 && before),
     ...after,
     ...(takesLastNetwork && { network: before.network }),
   })
@@ -138,9 +139,10 @@ function write(path: string, content: object): void {
 function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void {
   const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
   const name = nameOf(config, id, cards)
-  const isMadeUp = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
-  if (name === null || !isMadeUp || isKnown()) return
-  for (const file of [KEPT_NAME, 'etc/hostname']) writeDurablySync(join(root, file), `${name}\n`, 0o644)
+  const isGenerated = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
+  if (name === null || !isGenerated || isKnown()) return
+  for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname'])
+    writeDurablySync(join(root, file), `${name}\n`, 0o644)
 }
 
 export const accountsIn = (root: string) => [userIds(root), groupNames(root)] as const

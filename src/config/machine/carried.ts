@@ -22,12 +22,12 @@ export const CLOUD_CONFIG = 'oem/90_custom.yaml'
 /** Records which image's settings were last written to the cloud-config, and the settings that they replaced. */
 const RECORD = 'oem/carried.json'
 /** A copy of the settings appended to the running image, whose file may be replaced while it runs. */
-const BROUGHT = 'run/muster-cloud-config/carried.yaml'
+const IMAGE_SETTINGS = 'run/muster-cloud-config/carried.yaml'
 const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 
 const BLOCK_BYTES = 4096
-const FOOT_BYTES = 32
-const FOOT = /^muster cloud-config 1 (\d{10})$/
+const FOOTER_BYTES = 32
+const FOOTER = /^muster cloud-config 1 (\d{10})$/
 /** The offset of the file system UUID. Staging derives the UUID from the checksum of the whole image. */
 const UUID_AT = 1_128
 
@@ -44,8 +44,8 @@ export function trailerOf(keys: object): Buffer {
 
 /** Returns the settings appended to an OS image, or null if there are none. */
 function keysIn(system: string): string | null {
-  const end = statSync(system).size - FOOT_BYTES
-  const [, length] = FOOT.exec(readPart(system, end).toString()) ?? []
+  const end = statSync(system).size - FOOTER_BYTES
+  const [, length] = FOOTER.exec(readPart(system, end).toString()) ?? []
   return length === undefined ? null : readPart(system, end - Number(length), Number(length)).toString()
 }
 
@@ -72,7 +72,7 @@ export function unpackCarried(root: string): void {
   const text = keysIn(slot)
   if (text === null) return
   writeDurablySync(
-    join(root, BROUGHT),
+    join(root, IMAGE_SETTINGS),
     `# ${readPart(slot, UUID_AT, 16).toString('hex')}\n${text || NO_KEYS}`,
   )
 }
@@ -90,14 +90,14 @@ const recordSchema = z
 type CarriedRecord = z.infer<typeof recordSchema>
 
 function stateOf(root: string) {
-  const [head = '', ...lines] = readPart(join(root, BROUGHT), 0).toString().split('\n')
+  const [head = '', ...lines] = readPart(join(root, IMAGE_SETTINGS), 0).toString().split('\n')
   const system = head.slice(2)
   const record = recordSchema.parse(system && jsonOrNull(readPart(join(root, RECORD), 0).toString()))
   const isPending = system !== '' && !(record.system === system && record.isWritten)
   return { system, keys: lines.join('\n'), record, isPending }
 }
 
-const note = (root: string, record: CarriedRecord): void =>
+const writeRecord = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
 
 /** Returns the name and text of carried.json without the saved settings, for the unencrypted partition. */
@@ -108,7 +108,7 @@ export function clearRecord(root: string): readonly [string, string] {
 
 /** Returns the path of the file whose machine settings are currently in effect. */
 export const machineFileOf = (root: string): string =>
-  join(root, stateOf(root).isPending ? BROUGHT : CLOUD_CONFIG)
+  join(root, stateOf(root).isPending ? IMAGE_SETTINGS : CLOUD_CONFIG)
 
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
@@ -118,7 +118,7 @@ export const machineOutline = (root: string) => outlineOf(readMachineFile(machin
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
   if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null
-  const [before, after] = [CLOUD_CONFIG, BROUGHT].map(
+  const [before, after] = [CLOUD_CONFIG, IMAGE_SETTINGS].map(
     (file) => readMachineFile(join(root, file), []).config.network,
   )
   return isDeepStrictEqual(before, after) ? null : 'with its new network it reaches no other machine'
@@ -130,32 +130,32 @@ export function keepCarried(root: string): void {
   if (!isPending) return
   const { machine, rest } = partsOf(root)
   const before = record.system === system ? record.before : { system: record.system, keys: machine }
-  note(root, { system, isWritten: false, before })
+  writeRecord(root, { system, isWritten: false, before })
   writeDurablySync(join(root, CLOUD_CONFIG), rest + keys)
-  note(root, { system, isWritten: true, before })
+  writeRecord(root, { system, isWritten: true, before })
 }
 
 /** Restores the previous image's machine settings before a rollback. */
 export function undoCarried(root: string): void {
   const { system, record } = stateOf(root)
   if (system === '' || record.system !== system) return
-  note(root, { ...record, isWritten: false })
+  writeRecord(root, { ...record, isWritten: false })
   writeDurablySync(join(root, CLOUD_CONFIG), partsOf(root).rest + record.before.keys)
-  note(root, { ...record, system: record.before.system, isWritten: true })
+  writeRecord(root, { ...record, system: record.before.system, isWritten: true })
 }
 
 /** Splits the cloud-config into machine settings and the rest. Throws if it is unreadable, to keep its token safe. */
 function partsOf(root: string): { machine: string; rest: string } {
-  const faults: ConfigIssue[] = []
-  const document = ConfigDocument.read(join(root, CLOUD_CONFIG), faults)
-  if (document === null) throw new ConfigError(faults)
+  const errors: ConfigIssue[] = []
+  const document = ConfigDocument.read(join(root, CLOUD_CONFIG), errors)
+  if (document === null) throw new ConfigError(errors)
   const { machine = [], rest = [] } = Object.groupBy(document.topKeys(), (key) =>
     MACHINE_KEYS.includes(key) ? 'machine' : 'rest',
   )
   const parts = {
     machine: keysText(Object.fromEntries(machine.map((key) => [key, document.texts(key, [])]))),
-    rest: `#cloud-config\n${keysText(Object.fromEntries(rest.map((key) => [key, document.block(key, faults)])))}`,
+    rest: `#cloud-config\n${keysText(Object.fromEntries(rest.map((key) => [key, document.block(key, errors)])))}`,
   }
-  if (faults.length > 0) throw new ConfigError(faults)
+  if (errors.length > 0) throw new ConfigError(errors)
   return parts
 }

@@ -1,19 +1,19 @@
 /** Detects common cloud-config keys and commands that fail on a read-only OS which reruns cloud-init at each boot. */
 import type { Refuse } from './values.ts'
 
-const BUILT = 'each build takes that day’s packages'
-const GROWS = 'the last partition grows by itself'
+const PACKAGES_HINT = 'each build takes that day’s packages'
+const RESIZE_HINT = 'the last partition grows by itself'
 const NO_DEFAULT = 'there is no default account: write one into `users:`, with its `passwd` or keys'
-const FORMATS = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
+const FORMAT_HINT = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
 export const NO_IMPORTS = 'machines fetch no keys: copy them into `ssh_authorized_keys`'
 
 /** Keys that are ignored with a warning, each with the reason. */
 export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
-  ['package_update', BUILT],
-  ['package_upgrade', BUILT],
-  ['package_reboot_if_required', BUILT],
-  ['growpart', GROWS],
-  ['resize_rootfs', GROWS],
+  ['package_update', PACKAGES_HINT],
+  ['package_upgrade', PACKAGES_HINT],
+  ['package_reboot_if_required', PACKAGES_HINT],
+  ['growpart', RESIZE_HINT],
+  ['resize_rootfs', RESIZE_HINT],
   ['manage_etc_hosts', 'muster writes the machines’ names into /etc/hosts'],
   ['preserve_hostname', 'a machine gets its name once, and keeps it'],
   ['fqdn', 'a machine’s name is its `hostname`, without a domain'],
@@ -26,8 +26,8 @@ export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
   ['user', NO_DEFAULT],
   ['password', NO_DEFAULT],
   ['ssh_import_id', NO_IMPORTS],
-  ['disk_setup', FORMATS],
-  ['fs_setup', FORMATS],
+  ['disk_setup', FORMAT_HINT],
+  ['fs_setup', FORMAT_HINT],
   ['mounts', 'the root is read-only: make a folder below /srv in `bootcmd`, and mount it there'],
   ['stages', 'it is for Kairos: write `users:`, `write_files:` and `runcmd:` at the top level'],
   ['power_state', 'take it out: it would end every boot'],
@@ -35,28 +35,24 @@ export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Matches an unconditional reboot or shutdown command. A conditional command may run only once, and is allowed. */
-const ENDS_THE_BOOT =
+const SHUTDOWN_COMMAND =
   /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/
-const INSTALLS = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
+const APT_COMMAND = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
 const STARTS_KUBERNETES = /\bget\.(k3s\.io|k0s\.sh)\b/
 
 type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | string[])[] | undefined }
 
 /** Checks `bootcmd` and `runcmd` at build time only. Installed machines keep running their existing commands. */
-export function checkCommands(config: Commands, refuse: Refuse, remark: Refuse): void {
+export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): void {
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {
       const line = [command].flat().join(' ').trim()
-      if (ENDS_THE_BOOT.test(line))
+      if (SHUTDOWN_COMMAND.test(line))
         refuse([key, index], 'runs at every boot, so the machine would never stay up', 'take it out')
-      else if (INSTALLS.test(line))
-        remark([key, index], 'cannot install into the read-only system', 'name the packages in `packages:`')
+      else if (APT_COMMAND.test(line))
+        warn([key, index], 'cannot install into the read-only system', 'name the packages in `packages:`')
       else if (STARTS_KUBERNETES.test(line))
-        remark(
-          [key, index],
-          'would start another cluster at every boot',
-          'take it out: muster runs Kubernetes',
-        )
+        warn([key, index], 'would start another cluster at every boot', 'take it out: muster runs Kubernetes')
     }
   }
 }

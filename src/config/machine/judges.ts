@@ -9,13 +9,13 @@ import type { MachineReview } from './machine-config.ts'
 import { entriesOf, type Network, namesOn } from './network.ts'
 import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
 
-const JUDGE = '/usr/lib/muster/judge'
+const VALIDATOR = '/usr/lib/muster/judge'
 
 /** The `unshare` flags that isolate the validator from the host's network, mounts and processes. */
-const APART = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
-const IN_A_COPY = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/upper tmp/work tmp/root
+const UNSHARE_FLAGS = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
+const OVERLAY_SCRIPT = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/upper tmp/work tmp/root
 mount -t overlay -o lowerdir=.,upperdir=tmp/upper,workdir=tmp/work overlay tmp/root
-mount -t proc proc tmp/root/proc; exec chroot tmp/root ${JUDGE}`
+mount -t proc proc tmp/root/proc; exec chroot tmp/root ${VALIDATOR}`
 
 const answerSchema = z.object({
   netplan: z.array(z.string().nullable()),
@@ -36,12 +36,16 @@ export async function judge(
   const netplans = machinesIn(network)
     .flatMap((cards) => netplanOf(network, cards) ?? [])
     .map(yamlFor)
-  const { stdout, stderr } = await execa('unshare', [...APART, 'sh', '-ec', IN_A_COPY, 'sh', root], {
-    input: JSON.stringify({ netplans, cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root))) }),
-    env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
-    extendEnv: false,
-    reject: false,
-  })
+  const { stdout, stderr } = await execa(
+    'unshare',
+    [...UNSHARE_FLAGS, 'sh', '-ec', OVERLAY_SCRIPT, 'sh', root],
+    {
+      input: JSON.stringify({ netplans, cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root))) }),
+      env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
+      extendEnv: false,
+      reject: false,
+    },
+  )
   const { data: answer } = answerSchema.safeParse(jsonOrNull(stdout))
   if (answer === undefined) {
     const message = `netplan and cloud-init could not check it: ${stderr.split('\n').at(-1)}`
@@ -52,19 +56,19 @@ export async function judge(
       ],
     }
   }
-  const fault = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
+  const issueAt = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
     ...document.place(path),
     message,
     hint,
   })
-  const ofNetplan = answer.netplan.flatMap((said, index) => {
-    if (said === null) return []
-    const { path, words } = readNetplan(said, netplans[index] ?? '', network)
-    return fault(path, `netplan: ${words}`, NETPLAN)
+  const netplanErrors = answer.netplan.flatMap((output, index) => {
+    if (output === null) return []
+    const { path, words } = readNetplan(output, netplans[index] ?? '', network)
+    return issueAt(path, `netplan: ${words}`, NETPLAN)
   })
   const accounts = [written.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
-  const ofCloudInit = answer.cloudInit.map(({ path, words }) =>
-    fault(
+  const cloudInitErrors = answer.cloudInit.map(({ path, words }) =>
+    issueAt(
       path.map((step, at) => (at === 1 && path[0] === 'users' ? (accounts[Number(step)] ?? 0) : step)),
       `cloud-init: ${words}`,
       CLOUD_INIT,
@@ -72,12 +76,12 @@ export async function judge(
   )
   const unknown = unread
     .filter((key) => !answer.keys.includes(key))
-    .map((key) => fault([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
+    .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
   // Validation skips `bootcmd`. If `bootcmd` creates accounts, cloud-init's errors may be false, so only warn.
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
-  const all = [...unknown, ...ofNetplan, ...(isSure ? ofCloudInit : [])]
-  const faults = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
-  return { faults, remarks: isSure ? [] : ofCloudInit }
+  const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
+  const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
+  return { faults: errors, remarks: isSure ? [] : cloudInitErrors }
 }
 
 /** Lists the interface sets to validate: none, and each MAC address with the others in its bond or bridge. */
@@ -91,9 +95,9 @@ function machinesIn(network: Network): NetworkInterface[][] {
 }
 
 /** Parses only the first line of a netplan error. Later lines quote the file, and may show a Wi-Fi password. */
-function readNetplan(said: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
+function readNetplan(output: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
   const first =
-    /^.*(Error in network definition|ERROR).*/m.exec(said)?.[0] ?? said.trim().split('\n').at(-1) ?? ''
+    /^.*(Error in network definition|ERROR).*/m.exec(output)?.[0] ?? output.trim().split('\n').at(-1) ?? ''
   const words = first.replace(/^.*(Error in network definition|ERROR): ?/, '')
   const entry = entriesOf(network).find(({ name, settings }) =>
     [name, ...Object.keys(settings['access-points'] ?? {})].some((each) => words.startsWith(`${each}:`)),

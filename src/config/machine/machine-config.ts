@@ -1,7 +1,7 @@
 /** Parses the machine settings of a cloud-config for muster's Debian image: accounts, name, time, files, network. */
 import { posix } from 'node:path'
 import * as z from 'zod'
-import { type ConfigIssue, KEYS_TOLD } from '../config-error.ts'
+import { type ConfigIssue, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
@@ -65,13 +65,13 @@ const account = mapOf({
 export type Account = z.output<typeof account>
 
 /** Normalises a `users` entry: expands a bare name, accepts dashes in keys, and drops the unsupported `default`. */
-function inOneForm(given: unknown): unknown {
+function normalizeUser(given: unknown): unknown {
   if (given === 'default') return null
   if (typeof given !== 'object' || given === null) return { name: given }
   return Object.fromEntries(Object.entries(given).map(([key, value]) => [key.replaceAll('-', '_'), value]))
 }
 
-const accounts = listOf(z.preprocess(inOneForm, account.nullable())).transform((all) =>
+const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transform((all) =>
   all.filter((one) => one !== null),
 )
 
@@ -86,9 +86,9 @@ const hostName = matching(
 const commonName = text.transform((given) => given.replace(KAIROS_SUFFIX, '')).pipe(hostName)
 const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
   const all = Object.entries(names)
-  for (const [index, [card, name]] of all.entries())
+  for (const [index, [mac, name]] of all.entries())
     if (all.findIndex(([, other]) => other === name) < index)
-      refusing(context)([card], 'has the same name as another card', 'name one card of each machine')
+      refusing(context)([mac], 'has the same name as another card', 'name one card of each machine')
 })
 
 /** The writable directories. config/debian/initramfs-tools/scripts/slots mounts everything else read-only. */
@@ -146,39 +146,41 @@ export interface MachinePart {
 }
 
 /** Lists the top-level keys that muster does not support, each with a hint if one is known. */
-function otherKeys(document: ConfigDocument): { key: string; cure: string | null }[] {
+function otherKeys(document: ConfigDocument): { key: string; fix: string | null }[] {
   const ours = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
   const known = [...ours, ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
-  const unknown = [...new Set(document.topKeys())].filter((key) => !known.includes(key)).slice(0, KEYS_TOLD)
+  const unknown = [...new Set(document.topKeys())]
+    .filter((key) => !known.includes(key))
+    .slice(0, REPORTED_KEYS_MAX)
   const misplaced = musterKeys().flatMap((key) =>
     unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [],
   )
   return unknown.map((key) => ({
     key,
-    cure: WHAT_INSTEAD.get(key) ?? meantFor(key, [...ours, ...misplaced]),
+    fix: WHAT_INSTEAD.get(key) ?? meantFor(key, [...ours, ...misplaced]),
   }))
 }
 
-export function readMachineFile(path: string, faults: ConfigIssue[]): MachinePart {
-  const document = ConfigDocument.read(path, faults)
-  return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
+export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePart {
+  const document = ConfigDocument.read(path, errors)
+  return document === null ? { config: {}, written: {} } : readMachineConfig(document, errors)
 }
 
 /** Parses the machine settings. Any error drops its whole top-level key: a partial command list could do harm. */
-function readMachineConfig(document: ConfigDocument, faults: ConfigIssue[]): MachinePart {
-  for (const { key, cure } of otherKeys(document))
-    if (cure !== null)
-      faults.push({
+function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): MachinePart {
+  for (const { key, fix } of otherKeys(document))
+    if (fix !== null)
+      errors.push({
         ...document.place([key]),
         message: WHAT_INSTEAD.has(key) ? 'cannot work in muster’s image' : UNREAD,
-        hint: cure,
+        hint: fix,
       })
   const written = Object.fromEntries(
     Object.entries(KEYS).flatMap(([key, schema]) => {
-      const given = document.texts(key, faults)
+      const given = document.texts(key, errors)
       if (given == null) return []
       const issues = schema.safeParse(given).error?.issues ?? []
-      faults.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
+      errors.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
       return issues.length === 0 ? [[key, given]] : []
     }),
   )
@@ -195,35 +197,38 @@ export interface MachineReview extends MachinePart {
 
 /** Validates the machine settings before a build. These checks are stricter than the checks at boot. */
 export function reviewMachineConfig(document: ConfigDocument): MachineReview {
-  const faults: ConfigIssue[] = []
-  const remarks: ConfigIssue[] = []
+  const errors: ConfigIssue[] = []
+  const warnings: ConfigIssue[] = []
   const into =
     (list: ConfigIssue[]): Refuse =>
     (path, message, hint) =>
       void list.push({ ...document.place(path), message, hint })
-  const { config, written } = readMachineConfig(document, faults)
-  const unread = otherKeys(document).flatMap(({ key, cure }) => (cure === null ? key : []))
-  const idle = (path: readonly PropertyKey[], why: string) =>
-    into(remarks)(path, 'has no effect in muster’s image', why)
-  for (const [key, why] of NEEDLESS_KEYS) if (document.topKeys().includes(key)) idle([key], why)
+  const { config, written } = readMachineConfig(document, errors)
+  const unread = otherKeys(document).flatMap(({ key, fix }) => (fix === null ? key : []))
+  const warnIgnored = (path: readonly PropertyKey[], why: string) =>
+    into(warnings)(path, 'has no effect in muster’s image', why)
+  for (const [key, why] of NEEDLESS_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
   for (const key of unread)
-    idle([key], 'what you need of it can go into `packages`, `write_files` and `runcmd`')
-  const usual = [written.users].flat().indexOf('default')
-  if (usual !== -1)
-    idle(['users', usual], 'there is no default account; `ssh_authorized_keys` at the top level are root’s')
+    warnIgnored([key], 'what you need of it can go into `packages`, `write_files` and `runcmd`')
+  const defaultIndex = [written.users].flat().indexOf('default')
+  if (defaultIndex !== -1)
+    warnIgnored(
+      ['users', defaultIndex],
+      'there is no default account; `ssh_authorized_keys` at the top level are root’s',
+    )
   if (config.chpasswd?.expire === true)
-    idle(['chpasswd', 'expire'], 'a password that somebody changes lasts only for one boot')
+    warnIgnored(['chpasswd', 'expire'], 'a password that somebody changes lasts only for one boot')
   if (flag.safeParse(document.texts('disable_root', [])).data === true && config.ssh_authorized_keys?.length)
-    into(faults)(
+    into(errors)(
       ['disable_root'],
       'contradicts `ssh_authorized_keys` at the top level, which are root’s',
       'give those keys to an account in `users:`',
     )
   if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null)
-    into(faults)(['disk_encryption'], 'is empty', 'write true or false')
-  checkPasswords(written, into(faults), into(remarks))
-  checkCommands(config, into(faults), into(remarks))
-  return { document, config, written, faults, remarks, unread }
+    into(errors)(['disk_encryption'], 'is empty', 'write true or false')
+  checkPasswords(written, into(errors), into(warnings))
+  checkCommands(config, into(errors), into(warnings))
+  return { document, config, written, faults: errors, remarks: warnings, unread }
 }
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */

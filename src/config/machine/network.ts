@@ -170,9 +170,11 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
 function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
   const { routes = [], gateway4, dhcp4 } = settings
   // netplan aborts without a line number on a default route that has no gateway.
-  const aimless = routes.findIndex(({ to, via, from }) => to === 'default' && (via ?? from) === undefined)
-  if (aimless !== -1)
-    refuse([section, name, 'routes', aimless], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
+  const missingGateway = routes.findIndex(
+    ({ to, via, from }) => to === 'default' && (via ?? from) === undefined,
+  )
+  if (missingGateway !== -1)
+    refuse([section, name, 'routes', missingGateway], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
   if (dhcp4 === true || section === 'vrfs') return
   const onLink = routes.flatMap(({ to = '', via = '0.0.0.0' }) => (via === '0.0.0.0' ? [to, `${to}/32`] : []))
   const ranges = [...addresses, ...onLink]

@@ -24,7 +24,7 @@ export function nameOf(
  * A last-resort default route, as in 80-dhcp.network, because k3s does not start without a default route. The metrics
  * count down from netplan's maximum, because netplan warns about equal metrics.
  */
-const lastRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
+const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
 
 /**
  * Returns the netplan configuration for this machine's interfaces, or null if no entry applies. Without this filter,
@@ -59,7 +59,7 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
         ...(!isInternal &&
           section !== 'tunnels' &&
           (dhcp4 || addresses.some((each) => !each.includes(':'))) && {
-            routes: [...routes, lastRoute(index)],
+            routes: [...routes, fallbackRoute(index)],
           }),
         ...(section === 'wifis' && card !== null && { match: undefined }),
         ...(link === undefined ? below.length > 0 && { interfaces: below } : { link: below[0] }),

@@ -8,14 +8,14 @@ import { shown } from '../config-error.ts'
 import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
 
 /** An error or warning about a manifest. The message is displayed after the file name. */
-export interface Remark {
+export interface ManifestIssue {
   readonly message: string
   readonly hint: string
 }
 
 type YamlDocument =
-  | { readonly value: unknown; readonly line: number; readonly warnings: readonly Remark[] }
-  | { readonly fault: Remark }
+  | { readonly value: unknown; readonly line: number; readonly warnings: readonly ManifestIssue[] }
+  | { readonly fault: ManifestIssue }
 
 const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
@@ -34,7 +34,7 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
   }
 }
 
-const notJson = (line: number): Remark => ({
+const notJson = (line: number): ManifestIssue => ({
   message: `has a document that begins with { at line ${line}: k3s reads that as JSON, and refuses the whole manifest`,
   hint: 'leave out the outer braces, and write one key in each line',
 })
@@ -48,8 +48,8 @@ function readDocument(text: string, firstLine: number): YamlDocument {
       const message = `is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
       return { fault: { message, hint: 'check indentation, quotes and brackets at this line' } }
     }
-    const { faults, warnings } = inspect(document, lineOf)
-    if (faults[0] !== undefined) return { fault: faults[0] }
+    const { errors, warnings } = inspect(document, lineOf)
+    if (errors[0] !== undefined) return { fault: errors[0] }
     const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
@@ -74,14 +74,14 @@ function parse(text: string) {
 
 /** Finds errors and duplicate keys, and converts values such as `yes` and `off` to booleans as Kubernetes does. */
 function inspect(document: Document, lineOf: (offset?: number) => number) {
-  const faults: Remark[] = []
-  const warnings: Remark[] = []
+  const errors: ManifestIssue[] = []
+  const warnings: ManifestIssue[] = []
   const anchors = new Set<string>()
   const keysOf = new Map<object, Set<unknown>>()
   visit(document, {
     Alias(_, { source, range }) {
       if (anchors.has(source)) return
-      faults.push({
+      errors.push({
         message: `is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * must name an anchor`,
         hint: 'put the value in quotes, such as "*.example.org"',
       })
@@ -89,7 +89,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
     Value(place, node) {
       if (node.anchor !== undefined) anchors.add(node.anchor)
       if (place === 'key' && isCollection(node))
-        faults.push({
+        errors.push({
           message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is no text`,
           hint: 'fill in the template first; if the braces are meant, put the value in quotes',
         })
@@ -109,7 +109,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       keysOf.set(map, seen.add(key.value))
     },
   })
-  return { faults, warnings }
+  return { errors, warnings }
 }
 
 /** No manifest is nested deeper than this many columns. */

@@ -1,6 +1,6 @@
 /** Detects mistakes that Kubernetes would reject in an object, without contacting the API server. */
 import { keyText } from '../config-error.ts'
-import type { Remark } from './kubernetes-yaml.ts'
+import type { ManifestIssue } from './kubernetes-yaml.ts'
 
 export const at = (value: unknown, ...path: readonly string[]): unknown =>
   path.reduce<unknown>(
@@ -8,16 +8,16 @@ export const at = (value: unknown, ...path: readonly string[]): unknown =>
     value,
   )
 
-export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names): Remark[] {
+export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names): ManifestIssue[] {
   const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
-  const remarks: Remark[] = []
+  const warnings: ManifestIssue[] = []
   if (name === '')
-    remarks.push({
+    warnings.push({
       message: `has ${called} without a name: Kubernetes will refuse it`,
       hint: 'give it a text as metadata.name',
     })
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
-    remarks.push({
+    warnings.push({
       message: `has a resourceVersion in ${called}, as \`kubectl get\` prints it: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
@@ -31,17 +31,17 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   ]
   const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
   if (noText !== undefined)
-    remarks.push({
+    warnings.push({
       message: `has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes takes only a text there`,
       hint: 'put the value in quotes',
     })
   const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
   if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word)))
-    remarks.push({
+    warnings.push({
       message: `has a template’s placeholder in the name, the namespace or an image of ${called}: nothing fills it in`,
       hint: 'fill in the template first',
     })
-  return remarks
+  return warnings
 }
 
 interface Names {

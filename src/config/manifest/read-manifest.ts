@@ -3,12 +3,12 @@ import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
-import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'
+import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectWarnings } from './object-checks.ts'
 
 /** The size limit of a manifest. etcd accepts objects up to 1.5 MiB, and the largest CRD sets are about 4 MB. */
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
-export const TOO_LARGE: Remark = {
+export const TOO_LARGE: ManifestIssue = {
   message: 'is larger than 8 MiB, the limit for one manifest',
   hint: 'split it into several manifests, at the lines with ---',
 }
@@ -31,14 +31,17 @@ export type ManifestReading =
       readonly text: string
       /** The manifest's objects, with each `List` expanded into its items. */
       readonly objects: readonly ManifestObject[]
-      readonly warnings: readonly Remark[]
+      readonly warnings: readonly ManifestIssue[]
     }
-  | ({ readonly kind: 'fault' } & Remark)
+  | ({ readonly kind: 'fault' } & ManifestIssue)
 
 /** @param source the manifest's path or URL, which prefixes every message */
 export function readManifest(bytes: Uint8Array, source: string): ManifestReading {
-  const named = ({ message, hint }: Remark): Remark => ({ message: `${source} ${message}`, hint })
-  const refuse = (remark: Remark): ManifestReading => ({ kind: 'fault', ...named(remark) })
+  const named = ({ message, hint }: ManifestIssue): ManifestIssue => ({
+    message: `${source} ${message}`,
+    hint,
+  })
+  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'fault', ...named(issue) })
   if (bytes.length > MANIFEST_BYTES_MAX) return refuse(TOO_LARGE)
   const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
@@ -47,17 +50,18 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
   }
   const objects: ManifestObject[] = []
   // A key indented with no-break spaces is valid YAML, but the spaces become part of the key.
-  const warnings: Remark[] = [pasted(text) ?? []].flat()
+  const warnings: ManifestIssue[] = [pasteError(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
-    if ('fault' in document) return refuse(otherFile(text) ?? pasted(text) ?? document.fault)
+    if ('fault' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.fault)
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1
     for (const item of itemsOf(document.value)) {
       if (isKustomization(item)) return refuse(KUSTOMIZATION)
       const object = objectOf(item)
-      if (object === null) return refuse(otherFile(text) ?? pasted(text) ?? noObject(number, document.line))
+      if (object === null)
+        return refuse(wrongFileType(text) ?? pasteError(text) ?? noObject(number, document.line))
       objects.push(object)
       if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
     }
@@ -85,7 +89,7 @@ export function objectOf(value: unknown): ManifestObject | null {
   return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }
 }
 
-const noObject = (number: number, line: number): Remark => ({
+const noObject = (number: number, line: number): ManifestIssue => ({
   message: `lacks apiVersion or kind in document ${number}, from line ${line} on`,
   hint: 'a manifest holds Kubernetes’ objects, as for `kubectl apply -f`; a compose file or Helm’s values are none',
 })
@@ -97,13 +101,13 @@ function isKustomization(value: unknown): boolean {
   return at(value, 'kind') === 'Kustomization' || Array.isArray(at(value, 'resources'))
 }
 
-const KUSTOMIZATION: Remark = {
+const KUSTOMIZATION: ManifestIssue = {
   message: 'is a file for kustomize, which k3s and k0s do not run',
   hint: 'make a manifest of it: `kubectl kustomize DIRECTORY > app.yaml`',
 }
 
 /** Detects web pages, archives and Helm templates. Use only on invalid files: valid manifests may contain `{{`. */
-function otherFile(text: string): Remark | null {
+function wrongFileType(text: string): ManifestIssue | null {
   const first = text.trimStart().slice(0, 64)
   const why = /^(<[!?h]|PK|\{\\rtf)/i.test(first) ? stray(first) : null
   if (why !== null) return { message: 'is not a manifest', hint: why }
@@ -118,7 +122,7 @@ function otherFile(text: string): Remark | null {
 const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm')
 
 /** Reports code fences and Unicode spaces from copy and paste. They are not removed, as they may be intentional. */
-function pasted(text: string): Remark | null {
+function pasteError(text: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
   if (fence >= 0)

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
-import { type ConfigIssue, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, keyText, NOWHERE, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { MACHINE_KEYS } from '../machine/machine-config.ts'
@@ -19,9 +19,9 @@ import {
 import { ConfigDocument, mentions } from '../reading/document.ts'
 import { oldToken, overlookedFiles } from './overlooked.ts'
 
-const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
+const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
-const FIRST =
+const SETUP_HINT =
   'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'
 
 /** @param hasToken whether the environment provides a token, in which case no file is required */
@@ -30,29 +30,29 @@ export function readDocuments(
   variable: string | undefined,
   root: string,
   hasToken: boolean,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   texts: Map<string, string>,
 ): ConfigDocument[] {
   const fromVariable = (variable ?? '').split(/[:,]/).filter((file) => file !== '')
   const explicit = named.length > 0 ? named : fromVariable
-  const before = faults.length
+  const before = errors.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
   // A manifest in the configuration directory has a higher size limit than a configuration file.
   const sources = places.flatMap(
     ({ file, isFound }) =>
-      readConfigFile(file, isFound, faults, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
+      readConfigFile(file, isFound, errors, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
       [],
   )
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources
     .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !hasOnlyObjects(source)))
-    .flatMap((source) => ConfigDocument.parse(source, OURS, faults) ?? [])
-  for (const document of documents) checkTopKeys(document, faults)
-  const ours = documents.filter((document) => document.topKeys().some((key) => OURS.includes(key)))
-  if (faults.length === before) {
+    .flatMap((source) => ConfigDocument.parse(source, KNOWN_BLOCKS, errors) ?? [])
+  for (const document of documents) checkTopKeys(document, errors)
+  const ours = documents.filter((document) => document.topKeys().some((key) => KNOWN_BLOCKS.includes(key)))
+  if (errors.length === before) {
     if (explicit.length > 0) {
       for (const document of documents.filter((one) => !ours.includes(one)))
-        faults.push(withoutBlock(document))
+        errors.push(withoutBlock(document))
     } else if (
       !ours.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
     ) {
@@ -60,23 +60,23 @@ export function readDocuments(
       const isUnconfigured = ours.length === 0 && overlooked.length === 0 && !hasToken
       const unreadable: ConfigIssue[] = []
       const userData = isUnconfigured ? userDataWithBlock(root, unreadable) : null
-      if (userData !== null) return [ConfigDocument.parse(userData, OURS, faults) ?? []].flat()
+      if (userData !== null) return [ConfigDocument.parse(userData, KNOWN_BLOCKS, errors) ?? []].flat()
       const message = `no configuration found in ${defaultPlaces(root)}`
       const hint =
         overlooked.length > 0
           ? 'correct the files that muster ignores'
-          : `${FIRST}; for an example see ${inManual('config/minimal.yaml')}`
+          : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
       if (!hasToken || overlooked.length > 0)
-        faults.push({ ...NOWHERE, message, hint }, ...overlooked, ...unreadable)
+        errors.push({ ...NOWHERE, message, hint }, ...overlooked, ...unreadable)
     }
   }
   return ours
 }
 
 /** Returns cloud-init's local copy of the user data, if it has a top-level `muster:` block. */
-function userDataWithBlock(root: string, faults: ConfigIssue[]): ConfigFile | null {
+function userDataWithBlock(root: string, errors: ConfigIssue[]): ConfigFile | null {
   const file = join(root, USER_DATA_COPY)
-  const source = existsSync(file) ? readConfigFile(file, true, faults) : null
+  const source = existsSync(file) ? readConfigFile(file, true, errors) : null
   return source !== null && mentions(source.text, ['muster']) ? source : null
 }
 
@@ -95,7 +95,7 @@ const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boo
 
 /** Detects a Kubernetes manifest, so that an unused manifest left in /etc/muster does not prevent startup. */
 const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
-  mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, OURS)
+  mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, KNOWN_BLOCKS)
 
 function holdsManifest(file: string): boolean {
   const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
@@ -115,23 +115,23 @@ function defaultSources(root: string): Place[] {
 }
 
 /** Rejects top-level keys other than `muster:`, except in a cloud-config, so that no setting is silently ignored. */
-export function checkTopKeys(document: ConfigDocument, faults: ConfigIssue[]): void {
+export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): void {
   if (document.isCloudConfig) return
   const { almostHeader } = document
   const almost = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
-  const astray = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
-  for (const key of astray.slice(0, KEYS_TOLD)) {
-    faults.push({
+  const misplaced = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
+  for (const key of misplaced.slice(0, REPORTED_KEYS_MAX)) {
+    errors.push({
       ...document.place([key]),
       key: keyText([key]),
       message: 'is outside the `muster:` block',
       hint: hintForStray(key, `must begin with the line #cloud-config${almost}`),
     })
   }
-  const next = astray[KEYS_TOLD]
+  const next = misplaced[REPORTED_KEYS_MAX]
   if (next === undefined) return
-  const message = `and ${astray.length - KEYS_TOLD} more keys from here on are outside the \`muster:\` block`
-  faults.push({ ...document.place([next]), message, hint: 'is this the right file?' })
+  const message = `and ${misplaced.length - REPORTED_KEYS_MAX} more keys from here on are outside the \`muster:\` block`
+  errors.push({ ...document.place([next]), message, hint: 'is this the right file?' })
 }
 
 function hintForStray(key: string, needsHeader: string): string {

@@ -21,13 +21,15 @@ export interface MergedConfig {
 export function mergeBlocks(
   blocks: readonly MusterBlock[],
   isPartial: boolean,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
 ): MergedConfig {
   for (const key of SAME_EVERYWHERE) {
     const [first, ...others] = blocks.filter(({ values }) => values[key] !== undefined)
-    const other = others.find((block) => first !== undefined && said(block, key) !== said(first, key))
+    const other = others.find(
+      (block) => first !== undefined && normalizedValue(block, key) !== normalizedValue(first, key),
+    )
     if (first === undefined || other === undefined) continue
-    faults.push({
+    errors.push({
       ...other.place(key),
       message: `differs from ${locationText(first.place(key))}`,
       hint: 'keep one of the two: they lead to different clusters',
@@ -41,7 +43,7 @@ export function mergeBlocks(
     )
   // The hint names the key that was probably meant.
   const isMistyped = (key: string): boolean =>
-    faults.some(({ hint }) => hint === `did you mean muster.${key}?`)
+    errors.some(({ hint }) => hint === `did you mean muster.${key}?`)
   return {
     values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),
     place: (key) => last(key)?.place(key) ?? NOWHERE,
@@ -50,7 +52,7 @@ export function mergeBlocks(
   }
 }
 
-function said({ values, document }: MusterBlock, key: (typeof SAME_EVERYWHERE)[number]): unknown {
+function normalizedValue({ values, document }: MusterBlock, key: (typeof SAME_EVERYWHERE)[number]): unknown {
   const value = values[key]
   if (typeof value !== 'string') return value
   return key === 'token_file' ? besideFile(document.file, value) : bareToken(value)

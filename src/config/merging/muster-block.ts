@@ -1,6 +1,6 @@
 /** Validates the `muster:` block of one file. Invalid values are dropped, so that one run finds all errors. */
 import type { z } from 'zod'
-import { type ConfigIssue, type ConfigLocation, KEYS_TOLD, keyText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, keyText, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { inManual } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
@@ -41,19 +41,19 @@ const HINTS: Readonly<Record<string, string>> = {
   founders: 'leave it out to let every machine with the token take part in the founding',
 }
 
-export function readMusterBlock(document: ConfigDocument, faults: ConfigIssue[]): MusterBlock | null {
+export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[]): MusterBlock | null {
   if (!document.topKeys().includes('muster')) return null
-  const before = faults.length
+  const before = errors.length
   const place = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
-  let data = document.block('muster', faults)
-  const faulty: string[] = faults.length > before ? [''] : []
+  let data = document.block('muster', errors)
+  const faulty: string[] = errors.length > before ? [''] : []
   const schema = musterSchema()
   // The loop terminates, because each iteration removes at least one invalid key.
   for (;;) {
     const result = schema.safeParse(data)
     if (result.success) return { document, values: result.data, faulty, place }
-    for (const issue of result.error.issues.filter(isOfItsOwn)) {
-      faults.push(...errorsOf(issue, document))
+    for (const issue of result.error.issues.filter(isDistinctIssue)) {
+      errors.push(...errorsOf(issue, document))
       const paths = pathsOf(issue)
       for (const path of paths) faulty.push(path.join('.'))
       data = without(data, paths)
@@ -62,7 +62,7 @@ export function readMusterBlock(document: ConfigDocument, faults: ConfigIssue[])
 }
 
 /** Filters out the redundant length error that zod adds when it gets a string instead of a list. */
-const isOfItsOwn = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
+const isDistinctIssue = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
   issue.code !== 'too_big' ||
   !all.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
 
@@ -90,7 +90,7 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
   if (issue.code === 'unrecognized_keys') {
     const known = musterKeys()
     const isInList = issue.path.some((part) => typeof part === 'number')
-    const told = issue.keys.slice(0, KEYS_TOLD).map((key) => {
+    const reported = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key) => {
       const path = [...issue.path.map(String), key]
       return {
         ...document.place(['muster', ...path]),
@@ -98,11 +98,11 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
         hint: isInList ? 'correct its name, or leave it out' : suggestion(path, known, 'muster'),
       }
     })
-    const next = issue.keys[KEYS_TOLD]
-    if (next === undefined) return told
-    const message = `and ${issue.keys.length - KEYS_TOLD} more unknown keys from here on`
+    const next = issue.keys[REPORTED_KEYS_MAX]
+    if (next === undefined) return reported
+    const message = `and ${issue.keys.length - REPORTED_KEYS_MAX} more unknown keys from here on`
     const place = document.place(['muster', ...issue.path, next])
-    return [...told, { ...place, message, hint: 'is this the right file?' }]
+    return [...reported, { ...place, message, hint: 'is this the right file?' }]
   }
   const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
   const hint = HINTS[key] ?? `${inManual('config/reference.yaml')} explains every key`

@@ -5,7 +5,7 @@ import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
 
-const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
+const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
 export function overlookedFiles(root: string): ConfigIssue[] {
   const { others, cloud } = defaultFiles(root)
@@ -26,7 +26,7 @@ const found = (file: string): ConfigFile | null => readConfigFile(file, true, []
 function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
   if (source === null) return null
   if (!hasHeader(source.text)) {
-    if (!mentions(source.text, OURS)) return null
+    if (!mentions(source.text, KNOWN_BLOCKS)) return null
     const message = 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'
     return { ...NOWHERE, file: source.file, line: 1, message, hint: 'write #cloud-config as its first line' }
   }

@@ -100,8 +100,8 @@ const SERVER_TARGETS: readonly ServerTarget[] = ['auto', 1, 3, 5, 7]
 const VPN_MODES: readonly VpnMode[] = ['wireguard', 'none']
 
 /** The schema is built lazily, because building takes 10 ms and most commands read no configuration. */
-let made: ReturnType<typeof makeKeys> | undefined
-const keys = () => (made ??= makeKeys())
+let cachedKeys: ReturnType<typeof makeKeys> | undefined
+const keys = () => (cachedKeys ??= makeKeys())
 
 function makeKeys() {
   const [backups, events, os, distribution] = [backupKeys(), eventKeys(), osKeys(), distributionKeys()]

@@ -6,41 +6,41 @@ import { besideFile, readConfigFile } from './config-files.ts'
 const LIST_BYTES_MAX = 65_536
 /** Matches a SHA-256 hash, with the optional `sha256:` prefix that GitHub shows. */
 const HASH = /^(?:sha256:)?([0-9a-fA-F]{64})$/i
-const ALMOST = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
+const WRONG_LENGTH_HASH = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
 const HINT = 'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'
 
 export function readChecksum(
   value: string,
   name: string,
   place: ConfigLocation,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
 ): string | null {
   const [, whole] = HASH.exec(value.trim()) ?? []
   if (whole !== undefined) return whole.toLowerCase()
   const message = errorOf(value.trim())
   if (message !== null) {
-    faults.push({ ...place, message, hint: HINT })
+    errors.push({ ...place, message, hint: HINT })
     return null
   }
-  const list = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, faults)
+  const list = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, errors)
   if (list === null) return null
   const found = checksumIn(list, name)
   if ('sha256' in found) return found.sha256
-  faults.push({ ...place, message: `${found.fault} for ${shown(name)}`, hint: HINT })
+  errors.push({ ...place, message: `${found.fault} for ${shown(name)}`, hint: HINT })
   return null
 }
 
 function errorOf(value: string): string | null {
-  const [, digits] = ALMOST.exec(value) ?? []
+  const [, digits] = WRONG_LENGTH_HASH.exec(value) ?? []
   if (digits !== undefined) return `has ${digits.length} digits, but a SHA-256 hash has 64: copy it again`
   return /^[a-z][a-z0-9+.-]*:\/\//i.test(value)
     ? 'must be the hash itself, or a file on this machine, not an address'
     : null
 }
 
-function readList(value: string, place: ConfigLocation, faults: ConfigIssue[]): string | null {
+function readList(value: string, place: ConfigLocation, errors: ConfigIssue[]): string | null {
   const file = besideFile(place.file, value)
-  return readConfigFile(file, false, faults, place, LIST_BYTES_MAX)?.text ?? null
+  return readConfigFile(file, false, errors, place, LIST_BYTES_MAX)?.text ?? null
 }
 
 export function fileNameOf(url: string): string {

@@ -99,17 +99,17 @@ export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
 export function readConfigFile(
   file: string,
   isFound: boolean,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   place: ConfigLocation = NOWHERE,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
   const tooLarge = { message: `has more than ${bytesMax} bytes`, hint: 'keep only what muster needs in it' }
-  const read = readBytes(file, faults, place, bytesMax, tooLarge)
+  const read = readBytes(file, errors, place, bytesMax, tooLarge)
   if (read === null) return null
   const { bytes, isPublic } = read
   const { text, brokenLine } = decodeText(bytes)
   if (text === null && !isFound) {
-    faults.push(errorOf(file, place, ...notText(bytes, brokenLine)))
+    errors.push(errorOf(file, place, ...notText(bytes, brokenLine)))
     return null
   }
   return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
@@ -117,13 +117,13 @@ export function readConfigFile(
 
 export function readBytes(
   file: string,
-  faults: ConfigIssue[],
+  errors: ConfigIssue[],
   place: ConfigLocation,
   bytesMax: number,
   tooLarge: Pick<ConfigIssue, 'message' | 'hint'>,
 ): { readonly bytes: Buffer; readonly isPublic: boolean } | null {
   const refuse = (message: string, hint: string): null => {
-    faults.push(errorOf(file, place, message, hint))
+    errors.push(errorOf(file, place, message, hint))
     return null
   }
   let fd: number

@@ -59,17 +59,17 @@ export class ConfigDocument {
   }
 
   /** Reads and parses a file. On failure, records an error and returns null. */
-  static read(path: string, faults: ConfigIssue[]): ConfigDocument | null {
-    const source = readConfigFile(path, false, faults)
-    return source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
+  static read(path: string, errors: ConfigIssue[]): ConfigDocument | null {
+    const source = readConfigFile(path, false, errors)
+    return source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   }
 
   /** Returns null if the file is not meant for muster, or if it is invalid. An invalid file also adds an error. */
-  static parse(source: ConfigFile, ours: readonly string[], faults: ConfigIssue[]): ConfigDocument | null {
+  static parse(source: ConfigFile, ours: readonly string[], errors: ConfigIssue[]): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
     if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
     const refuse = (line: number | null, message: string, hint: string): null => {
-      faults.push({ file: source.file, line, key: null, message, hint })
+      errors.push({ file: source.file, line, key: null, message, hint })
       return null
     }
     if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
@@ -97,8 +97,8 @@ export class ConfigDocument {
       if (form !== null) return refuse(null, ...form)
       if (error.code === 'MULTIPLE_DOCS') {
         const first = text.slice(0, error.pos[0])
-        const isIdle = saysNothing(text.slice(error.pos[0]), isCloudConfig ? ours : null)
-        if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, faults)
+        const isIdle = isIgnorable(text.slice(error.pos[0]), isCloudConfig ? ours : null)
+        if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, errors)
         return refuse(line, 'contains more than one YAML document', 'keep one, or split the file in two')
       }
       return refuse(
@@ -120,7 +120,7 @@ export class ConfigDocument {
   }
 
   /** Returns a top-level key's value. Duplicate keys are an error, because parsers disagree on which one wins. */
-  block(key: string, faults: ConfigIssue[]): unknown {
+  block(key: string, errors: ConfigIssue[]): unknown {
     const node = this.#nodeAt([key])
     if (node === undefined) return undefined
     try {
@@ -128,20 +128,20 @@ export class ConfigDocument {
       const twice = [...root, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
       for (const path of twice) {
         const message = 'appears twice in the same map'
-        faults.push({ ...this.place(path), message, hint: 'keep one of the two' })
+        errors.push({ ...this.place(path), message, hint: 'keep one of the two' })
       }
       keepTexts(node)
       return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
       const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than ${ALIASES_MAX} times`
-      faults.push({ ...this.place([key]), message, hint: 'write the values out in full' })
+      errors.push({ ...this.place([key]), message, hint: 'write the values out in full' })
       return undefined
     }
   }
 
   /** Like `block()`, but returns numbers and booleans as their source text. */
-  texts(key: string, faults: ConfigIssue[]): unknown {
-    if (this.block(key, faults) === undefined) return undefined
+  texts(key: string, errors: ConfigIssue[]): unknown {
+    if (this.block(key, errors) === undefined) return undefined
     const copy = this.#document.clone()
     visit(copy, {
       Scalar(_, scalar) {
@@ -188,7 +188,7 @@ export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /** Whether extra YAML documents are empty or (in a cloud-config) irrelevant. Kairos reads only the first document. */
-const saysNothing = (documents: string, ours: readonly string[] | null): boolean =>
+const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
   (ours !== null && !mentions(documents, ours))
 

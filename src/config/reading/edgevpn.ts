@@ -8,7 +8,7 @@ const TEXT_MAX = 8_192
 const MATERIAL_MIN = 22
 
 /** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */
-const KNOWN_TO_ALL = ['anExampleThatEveryoneKnows', 'kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ']
+const PUBLISHED_SECRETS = ['anExampleThatEveryoneKnows', 'kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ']
 
 const otpSchema = z.looseObject({ key: z.coerce.string().optional() }).nullish()
 const tokenSchema = z.looseObject({
@@ -42,7 +42,7 @@ export function readEdgevpnToken(text: string): EdgevpnToken | null {
   const all = material.join('')
   return {
     material,
-    isWeak: all.length < MATERIAL_MIN || KNOWN_TO_ALL.some((part) => all.includes(part)),
+    isWeak: all.length < MATERIAL_MIN || PUBLISHED_SECRETS.some((part) => all.includes(part)),
     missing: otp ? PARTS.filter((part) => parts[part] === undefined) : [],
   }
 }

@@ -7,9 +7,10 @@ export const withoutComments = (text: string): string =>
     .join('\n')
 
 /** Matches `NAME=`, `export NAME=`, `name: ` and quotes around a value, but not base64 padding. */
-const AROUND = /^(?:(?:export\s+)?[A-Za-z_][\w.-]{0,39}\s*[=:]\s*(?=["'`]?[A-Za-z0-9]))?["'`]?|["'`]?[;,]?$/g
+const ASSIGNMENT_AND_QUOTES =
+  /^(?:(?:export\s+)?[A-Za-z_][\w.-]{0,39}\s*[=:]\s*(?=["'`]?[A-Za-z0-9]))?["'`]?|["'`]?[;,]?$/g
 
-export const bareValue = (line: string): string => line.trim().replace(AROUND, '')
+export const bareValue = (line: string): string => line.trim().replace(ASSIGNMENT_AND_QUOTES, '')
 
 /** Matches a secret's assignment in an environment file, such as `WEBHOOK_KEY=…`. */
 const VARIABLE = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKEN)[A-Z0-9_]*=/
@@ -31,7 +32,7 @@ const LOOKALIKES: readonly (readonly [characters: RegExp, is: string, looks: str
   [/[\uFF01-\uFF5E]/, 'a full-width character', 'a plain one'],
 ]
 
-const STRAY: readonly (readonly [line: RegExp, is: string])[] = [
+const PASTE_MISTAKES: readonly (readonly [line: RegExp, is: string])[] = [
   [/^PK[^\w\s]/, 'the file is an archive or an office document: save it as plain text'],
   [/^\{\\rtf/, 'the file is formatted text (RTF): save it as plain text'],
   [/^\s*<(!doctype|html|\?xml)\b/i, 'the file is a web page: download the file that the page shows'],
@@ -44,7 +45,7 @@ const STRAY: readonly (readonly [line: RegExp, is: string])[] = [
 ]
 
 export const stray = (line: string): string | null =>
-  STRAY.find(([pattern]) => pattern.test(line))?.[1] ?? null
+  PASTE_MISTAKES.find(([pattern]) => pattern.test(line))?.[1] ?? null
 
 export function lookalike(line: string): string | null {
   for (const [characters, is, looks] of LOOKALIKES) {

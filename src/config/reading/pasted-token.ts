@@ -3,8 +3,8 @@ import { parseToken, TokenError } from '../../core/base/token.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 import { bareValue } from './pasted-text.ts'
 
-const GAPS = /[\s\u00A0\u00AD\u200B-\u200F\u2028\u2029\u2060\uFEFF]+/g
-const OWN = /muster1[1-9A-HJ-NP-Za-km-z]+/g
+const WHITESPACE = /[\s\u00A0\u00AD\u200B-\u200F\u2028\u2029\u2060\uFEFF]+/g
+const MUSTER_TOKEN = /muster1[1-9A-HJ-NP-Za-km-z]+/g
 const BASE64 = /^[A-Za-z0-9+/_-]+={0,2}$/
 /** The prefix of every EdgeVPN token, which is `otp` in base64. */
 const EDGEVPN = 'b3Rw'
@@ -28,16 +28,16 @@ export function bareToken(text: string): string {
 export function tokenAsWritten(text: string): string {
   if (text.length > TEXT_MAX) return text
   const own = [
-    ...(text.match(OWN) ?? []),
-    ...(text.replace(GAPS, '').match(OWN) ?? []),
-    ...joined(text, 'muster1'),
+    ...(text.match(MUSTER_TOKEN) ?? []),
+    ...(text.replace(WHITESPACE, '').match(MUSTER_TOKEN) ?? []),
+    ...unwrappedCandidates(text, 'muster1'),
   ]
   const [first] = own
-  if (first !== undefined) return own.find(isOwn) ?? first
+  if (first !== undefined) return own.find(isMusterToken) ?? first
   return edgevpnToken(text) ?? text
 }
 
-function isOwn(text: string): boolean {
+function isMusterToken(text: string): boolean {
   try {
     parseToken(text)
     return true
@@ -59,7 +59,12 @@ function edgevpnToken(text: string): string | null {
       run = ''
     }
   }
-  const found = [...lines, ...joined(text, EDGEVPN), ...runs, text.replace(GAPS, '')].flatMap((each) => {
+  const found = [
+    ...lines,
+    ...unwrappedCandidates(text, EDGEVPN),
+    ...runs,
+    text.replace(WHITESPACE, ''),
+  ].flatMap((each) => {
     const token = readEdgevpnToken(each)
     return token === null ? [] : [{ text: each, isWhole: token.missing.length === 0 }]
   })
@@ -70,7 +75,7 @@ function edgevpnToken(text: string): string | null {
 const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
 
 /** Returns candidates for a wrapped token: the text from `start` to the line's end, extended one line at a time. */
-function joined(text: string, start: string): string[] {
+function unwrappedCandidates(text: string, start: string): string[] {
   const at = text.indexOf(start)
   if (at === -1) return []
   const [first = '', ...rest] = text.slice(at).split('\n', LINES_MAX)

@@ -13,9 +13,9 @@ export const wants = (what: string) => ({
   },
 })
 
-const TOKEN_ASTRAY = 'is a network token: only `token` may hold it'
+const MISPLACED_TOKEN = 'is a network token: only `token` may hold it'
 const withoutTokens = (string: z.ZodString, what: string) =>
-  string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: TOKEN_ASTRAY, abort: true })
+  string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: MISPLACED_TOKEN, abort: true })
 export const text = (what: string) => withoutTokens(z.string(wants(what)), what)
 
 /** Converts a quoted integer to a number, and leaves other values unchanged. */
@@ -95,11 +95,11 @@ export function duration(maxMs: number, longest: string, zero?: string) {
 const RATE = /^(\d{1,6})([kMG])B\/s$/
 const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
 /** The lowest rate limit in bytes per second. Below it, an image takes weeks and each frame stalls the connection. */
-const RATE_LEAST = 64_000
+const RATE_MIN = 64_000
 
 /** Parses a rate such as `10MB/s` into bytes per second. */
 export const rate = checked('a rate such as 10MB/s', (value) =>
-  bytesPerSecond(value) < RATE_LEAST
+  bytesPerSecond(value) < RATE_MIN
     ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${shown(value)}`
     : null,
 ).transform(bytesPerSecond)

@@ -37,7 +37,7 @@ export async function installGrub(
   grub: Grub,
 ): Promise<void> {
   const made = await mkdtemp(join(work, 'grub-'))
-  await layUefiFiles(join(made, 'EFI'), programs, grub)
+  await writeUefiFiles(join(made, 'EFI'), programs, grub)
   const volume = ['-i', `${disk}@@${efi.at}`]
   const geometry = ['-T', String(efi.size / 512), '-h', '255', '-s', '63']
   await runDiskTool('mformat', [...volume, '-F', ...geometry, '-v', efi.label, '::'])
@@ -48,7 +48,7 @@ export async function installGrub(
   await installForBios(disk, modulesFor(BIOS, programs), program, core)
 }
 
-async function layUefiFiles(folder: string, programs: BootPrograms, grub: Grub): Promise<void> {
+async function writeUefiFiles(folder: string, programs: BootPrograms, grub: Grub): Promise<void> {
   const { arch, signed } = programs
   const { uefi, suffix } = ARCHITECTURES[arch]
   const boot = join(folder, 'BOOT')

@@ -36,23 +36,27 @@ export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
 
 const READ_BYTES = 1024 ** 2
 const SYSTEM_IN_STATE = '/cOS/active.img'
-const WHAT_FITS =
+const SUPPORTED_FORMATS_HINT =
   'name the disk image of `muster image build` or `image make`, a file of `docker save`, or a file system with kernel and initrd in it'
 
-const unfit = (message: string, hint: string): DiskError => new DiskError('MUSTER_E_DISK_FILE', message, hint)
+const fileError = (message: string, hint: string): DiskError =>
+  new DiskError('MUSTER_E_DISK_FILE', message, hint)
 
 export async function openImageFile(name: string): Promise<ImageFile> {
   const path = resolve(name)
   try {
     if (!(await stat(path)).isFile())
-      throw unfit(`${name} is not a file`, `${WHAT_FITS}; on a member, dir:PATH takes a directory`)
+      throw fileError(
+        `${name} is not a file`,
+        `${SUPPORTED_FORMATS_HINT}; on a member, dir:PATH takes a directory`,
+      )
     const outer = await imageFormAt(path)
     const read = outer === 'disk' ? await systemInDisk(path) : await unpackedReader(path)
     return {
       name,
       form: await formOf(name, read()),
       isInDisk: outer === 'disk',
-      read: () => told(name, read()),
+      read: () => withReadErrors(name, read()),
     }
   } catch (error) {
     throw unreadable(name, error)
@@ -72,10 +76,10 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
   for await (const head of piecesOf(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
-    if (form === 'text') throw unfit(`${name} is a text, not an operating system`, WHAT_FITS)
-    throw unfit(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
+    if (form === 'text') throw fileError(`${name} is a text, not an operating system`, SUPPORTED_FORMATS_HINT)
+    throw fileError(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
   }
-  throw unfit(`${name} is empty`, WHAT_FITS)
+  throw fileError(`${name} is empty`, SUPPORTED_FORMATS_HINT)
 }
 
 async function systemInDisk(path: string): Promise<ImageFile['read']> {
@@ -90,7 +94,8 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
       )
   const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
   const system = await findInode(state, SYSTEM_IN_STATE)
-  if (system?.type !== 'regular') throw unfit(`the disk image ${path} has no system`, WHAT_FITS)
+  if (system?.type !== 'regular')
+    throw fileError(`the disk image ${path} has no system`, SUPPORTED_FORMATS_HINT)
   return async function* () {
     const options = { buffer: false, reject: false, stdin: 'ignore', stderr: 'ignore' } as const
     const debugfs = execa('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state], options)
@@ -108,7 +113,7 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
   }
 }
 
-async function* told(name: string, bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* withReadErrors(name: string, bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   try {
     yield* bytes
   } catch (error) {
@@ -118,10 +123,10 @@ async function* told(name: string, bytes: AsyncIterable<Uint8Array>): AsyncGener
 
 function unreadable(name: string, error: unknown): Error {
   if (error instanceof HintedError) return error
-  if (errorCode(error) === 'ENOENT') return unfit(`${name} does not exist`, WHAT_FITS)
+  if (errorCode(error) === 'ENOENT') return fileError(`${name} does not exist`, SUPPORTED_FORMATS_HINT)
   if (errorCode(error) === 'EACCES')
-    return unfit(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
-  return unfit(`${name} cannot be read: ${errorText(error)}`, 'it may be damaged: make or copy it again')
+    return fileError(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
+  return fileError(`${name} cannot be read: ${errorText(error)}`, 'it may be damaged: make or copy it again')
 }
 
 export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {

@@ -78,7 +78,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   try {
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
     const image = await prepared(source, join(work, 'system'), { ...options, arch })
-    for (const remark of await refuseUnfitSystem(image.path, options.wanted, arch)) options.onWarning(remark)
+    for (const warning of await refuseUnfitSystem(image.path, options.wanted, arch))
+      options.onWarning(warning)
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
@@ -90,7 +91,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
     const trees = await makePartitionTrees(work)
-    await fill(trees, image, isOurs, options)
+    await fillPartitions(trees, image, isOurs, options)
     const disk = join(work, 'disk.img')
     await writeDiskImage(disk, { trees, sizes, programs, work, signal })
     // Another run may have finished first.
@@ -99,7 +100,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     return { version: image.version, digest: image.digest, bytes: diskBytes(sizes) }
   } catch (error) {
     signal.throwIfAborted()
-    if (error instanceof SlotError) throw withoutSlots(error)
+    if (error instanceof SlotError) throw toDiskError(error)
     throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
   } finally {
     await rm(work, { recursive: true, force: true })
@@ -171,7 +172,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
   return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
-async function fill(
+async function fillPartitions(
   trees: PartitionTrees,
   { path, digest, version }: PreparedImage,
   isOurs: boolean,
@@ -200,7 +201,7 @@ async function fill(
 }
 
 /** Converts a SlotError to a DiskError, and removes the hint's mention of slots, which do not exist yet. */
-function withoutSlots({ code, message, hint, cause }: SlotError): DiskError {
+function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, ANOTHER_PLACE, { cause })
   if (code === 'MUSTER_E_SLOT_ARCHITECTURE')

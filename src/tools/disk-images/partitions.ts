@@ -18,18 +18,18 @@ const TYPES = {
 } as const
 
 /** The ext4 partitions in disk order. The last partition grows to fill a larger disk. */
-const FILLED = ['oem', 'recovery', 'state', 'persistent'] as const
-type Filled = (typeof FILLED)[number]
+const EXT4_PARTITIONS = ['oem', 'recovery', 'state', 'persistent'] as const
+type Ext4Partition = (typeof EXT4_PARTITIONS)[number]
 
-export type PartitionTrees = Readonly<Record<Filled, string>>
+export type PartitionTrees = Readonly<Record<Ext4Partition, string>>
 /** The size of each partition in MiB. */
-export type PartitionSizes = Readonly<Record<Filled, number>>
+export type PartitionSizes = Readonly<Record<Ext4Partition, number>>
 
 const BIOS_MIB = 1
 /** The size of the EFI partition, which must be large enough for FAT32. */
 const EFI_MIB = 64
 /** The space reserved for the GPT at each end of the disk. */
-const EDGE_MIB = 1
+const GPT_MIB = 1
 
 /**
  * The ext4 features are listed explicitly, because the host's mke2fs.conf may enable more, as on Debian 13. GRUB before
@@ -38,9 +38,9 @@ const EDGE_MIB = 1
  */
 const FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum'
-const USUAL = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
+const MKE2FS_OPTIONS = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
 /** The journal size of each partition in MiB, chosen by its expected write load. */
-const JOURNALS: Readonly<Record<Filled, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
+const JOURNALS: Readonly<Record<Ext4Partition, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
 /** The mke2fs option that lets the data partition grow online to 2^31 blocks (8 TiB). */
 const GROWTH = `,resize=${2 ** 31}`
 
@@ -50,7 +50,7 @@ const GRUB: Grub = {
 }
 
 export async function makePartitionTrees(work: string): Promise<PartitionTrees> {
-  const at = (name: Filled): string => join(work, name)
+  const at = (name: Ext4Partition): string => join(work, name)
   const trees = { oem: at('oem'), recovery: at('recovery'), state: at('state'), persistent: at('persistent') }
   for (const tree of [trees.oem, join(trees.recovery, 'cOS'), join(trees.state, 'cOS'), trees.persistent])
     await mkdir(tree, { recursive: true })
@@ -61,7 +61,7 @@ export async function makePartitionTrees(work: string): Promise<PartitionTrees> 
 }
 
 export const diskBytes = (sizes: PartitionSizes): number =>
-  (2 * EDGE_MIB + BIOS_MIB + EFI_MIB + FILLED.reduce((sum, name) => sum + sizes[name], 0)) * MIB
+  (2 * GPT_MIB + BIOS_MIB + EFI_MIB + EXT4_PARTITIONS.reduce((sum, name) => sum + sizes[name], 0)) * MIB
 
 interface Disk {
   readonly trees: PartitionTrees
@@ -78,7 +78,7 @@ export async function writeDiskImage(
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())
   const table = ['label: gpt', 'unit: sectors']
-  let next = EDGE_MIB
+  let next = GPT_MIB
   const place = (name: string, size: number, type: string): number => {
     const at = next
     table.push(`start=${at * SECTORS}, size=${size * SECTORS}, type=${type}, name=${name}`)
@@ -87,7 +87,7 @@ export async function writeDiskImage(
   }
   const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
   const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB, label: 'COS_GRUB' }
-  const places = FILLED.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
+  const places = EXT4_PARTITIONS.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
   await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
     input: `${table.join('\n')}\n`,
   })
@@ -95,7 +95,17 @@ export async function writeDiskImage(
     const [size, tree] = [sizes[name] * (MIB / 4096), trees[name]]
     const label = `COS_${name.toUpperCase()}`
     const extended = `offset=${at * MIB}${name === 'persistent' ? GROWTH : ''}`
-    const options = [...USUAL, '-J', `size=${JOURNALS[name]}`, '-E', extended, '-L', label, '-d', tree]
+    const options = [
+      ...MKE2FS_OPTIONS,
+      '-J',
+      `size=${JOURNALS[name]}`,
+      '-E',
+      extended,
+      '-L',
+      label,
+      '-d',
+      tree,
+    ]
     await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(size)], { signal })
   }
   await installGrub(path, work, { core, efi }, programs, GRUB)

@@ -23,10 +23,10 @@ export interface SystemRequirements {
 
 const EXAMPLE = 'config/debian/Dockerfile'
 /** Machines mount their persistent partition here, which hides the image's files. */
-const COVERED = '/usr/local/'
+const PERSISTENT_MOUNT = '/usr/local/'
 const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 /** Per-machine keys that an image must not contain, because all machines would share them. */
-const OWN = {
+const PER_MACHINE_KEYS = {
   '/var/lib/muster/identity': 'muster’s keys',
   '/etc/ssh/ssh_host_rsa_key': 'SSH keys',
   '/etc/ssh/ssh_host_ecdsa_key': 'SSH keys',
@@ -42,22 +42,25 @@ export async function refuseUnfitSystem(
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
   // Kairos regenerates these keys on each machine.
-  for (const [path, what] of isKairos ? [] : Object.entries(OWN)) {
+  for (const [path, what] of isKairos ? [] : Object.entries(PER_MACHINE_KEYS)) {
     if (await has(path))
-      throw unfit(
+      throw unusableImage(
         `it has ${what} in ${path}, which all machines would share`,
         `remove them when you build the image`,
       )
   }
   if (!isKairos && !(await has('/etc/initramfs-tools/scripts/slots'))) {
     const how = `build it as ${EXAMPLE} does, or from a Kairos image`
-    throw unfit('its initrd does not mount slots, so it would not find its root file system', how)
+    throw unusableImage('its initrd does not mount slots, so it would not find its root file system', how)
   }
   if (!(await has('/usr/bin/muster'))) {
     const how = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE} does`
-    throw (await has(`${COVERED}bin/muster`))
-      ? unfit(`it has muster in ${COVERED}bin, where the machine’s own partition hides it`, how)
-      : unfit('it does not contain muster', how)
+    throw (await has(`${PERSISTENT_MOUNT}bin/muster`))
+      ? unusableImage(
+          `it has muster in ${PERSISTENT_MOUNT}bin, where the machine’s own partition hides it`,
+          how,
+        )
+      : unusableImage('it does not contain muster', how)
   }
   const starts = [
     '/etc/systemd/system/multi-user.target.wants/muster.service',
@@ -65,30 +68,30 @@ export async function refuseUnfitSystem(
   ]
   const isStarted = await Promise.all(starts.map((path) => hasName(image, path)))
   if (!isKairos && !isStarted.includes(true))
-    throw unfit(
+    throw unusableImage(
       'nothing in it starts muster',
       'add `RUN systemctl enable muster` to the Dockerfile that builds it',
     )
-  if (isKairos) await refuseOther(image, blocks)
-  const remarks = program === null ? [] : await refuseWithout(image, program, arch)
+  if (isKairos) await refuseOtherProvider(image, blocks)
+  const warnings = program === null ? [] : await requireProgram(image, program, arch)
   for (const path of files) {
-    if ((await has(path)) && !path.startsWith(COVERED)) continue
+    if ((await has(path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
     const why = `the configuration names ${path}, and machines would not find that file`
-    throw unfit(
+    throw unusableImage(
       why,
-      `put it into the image, but not into ${COVERED}, where the machine’s own partition hides it`,
+      `put it into the image, but not into ${PERSISTENT_MOUNT}, where the machine’s own partition hides it`,
     )
   }
   // Only warn, because a shared initiator name affects only iSCSI users.
   if (!isKairos && (await namesInitiator(image)))
-    remarks.push(
+    warnings.push(
       `all machines would have the iSCSI name in ${INITIATOR}: remove that file when you build the image`,
     )
-  if (others.length === 0 || isKairos) return remarks
+  if (others.length === 0 || isKairos) return warnings
   if (await has('/usr/lib/muster/cloud-config')) {
     const unread = others.filter((key) => key === 'packages' || key === 'image')
     return [
-      ...remarks,
+      ...warnings,
       ...machineErrors,
       ...unread.map((key) => `only \`muster image build\` reads \`${key}:\``),
     ]
@@ -96,7 +99,7 @@ export async function refuseUnfitSystem(
   const how = (await has('/usr/bin/cloud-init'))
     ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
     : 'build accounts and settings into the image'
-  return [...remarks, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
+  return [...warnings, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
 }
 
 const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
@@ -108,19 +111,19 @@ async function namesInitiator(image: string): Promise<boolean> {
 }
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */
-async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
-  const seen = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(COVERED))
+async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<void> {
+  const seen = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT))
   const paths = await Promise.all(
     seen.map(async (at) => (await namesIn(image, `/${at}`)).map((name) => `${at}/${name}`)),
   )
   const other = providerFor(blocks, paths.flat())
   if (other === null) return
   const { message, hint } = otherProviderProblem(other)
-  throw unfit(message, hint)
+  throw unusableImage(message, hint)
 }
 
 /** Checks that the image has the required binary for the target architecture, and returns warnings. */
-async function refuseWithout(
+async function requireProgram(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,
   wanted: string,
@@ -129,10 +132,10 @@ async function refuseWithout(
   const found = (await Promise.all(places.map((place) => findInode(image, place)))).find(
     (one) => one !== null,
   )
-  if (found != null && path?.startsWith(COVERED) !== true) {
+  if (found != null && path?.startsWith(PERSISTENT_MOUNT) !== true) {
     const arch = programArchitecture(await headOf(image, found.path))
     if (arch === null || arch === wanted) return []
-    throw unfit(
+    throw unusableImage(
       `${found.path} is built for ${arch}, but its machines are ${wanted}`,
       `put the ${name} for ${wanted} into the image`,
     )
@@ -140,13 +143,13 @@ async function refuseWithout(
   const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
   if (name === 'k3s' && path === null)
     return [`this system has no k3s (${where}), so its machines need the internet or a bundle to get it`]
-  throw unfit(
-    path?.startsWith(COVERED) === true
+  throw unusableImage(
+    path?.startsWith(PERSISTENT_MOUNT) === true
       ? `the configuration expects ${name} at ${path}, where the machine’s own partition hides what the image has`
       : `it has no ${name} (${where}), and the configuration names no download`,
     `put ${name} into /usr/bin of the image, and remove distribution.bin from the configuration; or set version and download there`,
   )
 }
 
-const unfit = (why: string, hint: string): DiskError =>
+const unusableImage = (why: string, hint: string): DiskError =>
   new DiskError('MUSTER_E_DISK_SYSTEM', `machines cannot boot and use this system: ${why}`, hint)

@@ -67,12 +67,16 @@ export async function runDiskTool(
   })
   if (ok) return
   options.signal?.throwIfAborted()
-  const said = why.slice(-500)
-  throw /No space left|Could not allocate block/.test(said)
+  const output = why.slice(-500)
+  throw /No space left|Could not allocate block/.test(output)
     ? new DiskError(
         'MUSTER_E_DISK_SPACE',
-        `${tool}: ${said}`,
+        `${tool}: ${output}`,
         'make room there, or name another place with --output',
       )
-    : new DiskError('MUSTER_E_DISK_FILE', `${tool} failed: ${said}`, 'check that file, its disk, and `dmesg`')
+    : new DiskError(
+        'MUSTER_E_DISK_FILE',
+        `${tool} failed: ${output}`,
+        'check that file, its disk, and `dmesg`',
+      )
 }

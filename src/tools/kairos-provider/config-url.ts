@@ -12,9 +12,9 @@ import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-pro
 
 const HEADER = /^#(cloud|kairos|node)-config\b/m
 
-const ANSWER_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 const BYTES_MAX = 1_048_576
-const PATIENCE_MS = 10 * 60_000
+const RETRY_TIMEOUT_MS = 10 * 60_000
 
 interface Fetched {
   readonly config: CloudConfig
@@ -30,25 +30,25 @@ export async function withConfigUrl(
   merged: CloudConfig,
   last: CloudConfig | null,
   root: string,
-  patienceMs = PATIENCE_MS,
+  patienceMs = RETRY_TIMEOUT_MS,
 ): Promise<Fetched> {
-  const files = inFiles(root)
+  const files = readLocalFiles(root)
   const url = files.config_url ?? merged.config_url
-  const more = beyond(merged, files)
+  const more = difference(merged, files)
   if (hasClusters(more)) return { config: merged, fromUrl: { ...more, config_url: url } }
   const known = last?.config_url === url ? last : null
   if (known === null && hasToken(merged)) return { config: merged, fromUrl: null }
   const end = performance.now() + (known === null ? patienceMs : 0)
   for (;;) {
-    const there = typeof url === 'string' ? await blocksAt(url) : {}
+    const there = typeof url === 'string' ? await fetchCloudConfig(url) : {}
     if (there !== null)
       return {
-        config: over(merged, there) as CloudConfig,
-        fromUrl: { ...beyond(there, files), config_url: url },
+        config: deepMerge(merged, there) as CloudConfig,
+        fromUrl: { ...difference(there, files), config_url: url },
       }
-    if (known !== null) return { config: over(known, merged) as CloudConfig, fromUrl: known }
+    if (known !== null) return { config: deepMerge(known, merged) as CloudConfig, fromUrl: known }
     if (performance.now() >= end) return { config: merged, fromUrl: null }
-    await sleep(ANSWER_MS)
+    await sleep(REQUEST_TIMEOUT_MS)
   }
 }
 
@@ -74,7 +74,7 @@ export function hasToken({ muster, p2p }: CloudConfig): boolean {
 const hasClusters = (blocks: CloudConfig): boolean => CLUSTER_BLOCKS.some((key) => blocks[key] !== undefined)
 
 /** Reads and merges the local cloud-config files. Like Kairos, it skips unreadable files. */
-function inFiles(root: string): CloudConfig {
+function readLocalFiles(root: string): CloudConfig {
   const texts = CLOUD_DIRECTORIES.flatMap((directory) => {
     try {
       const names = readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' }).sort()
@@ -89,7 +89,7 @@ function inFiles(root: string): CloudConfig {
     .filter((text) => HEADER.test(text))
     .reduce<CloudConfig>((all, text) => {
       try {
-        return over(all, parseCloudConfig(text)) as CloudConfig
+        return deepMerge(all, parseCloudConfig(text)) as CloudConfig
       } catch {
         return all
       }
@@ -97,31 +97,31 @@ function inFiles(root: string): CloudConfig {
 }
 
 /** Returns the values in `merged` that are absent from `files` or differ from it. */
-function beyond(merged: CloudConfig, files: CloudConfig): CloudConfig {
+function difference(merged: CloudConfig, files: CloudConfig): CloudConfig {
   const parts = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
     const other = files[key]
     if (isDeepStrictEqual(value, other)) return []
     if (!isMap(value) || !isMap(other)) return [[key, value]]
-    const part = beyond(value, other)
+    const part = difference(value, other)
     return Object.keys(part).length === 0 ? [] : [[key, part]]
   })
   return Object.fromEntries(parts)
 }
 
-function over(lower: unknown, upper: unknown): unknown {
+function deepMerge(lower: unknown, upper: unknown): unknown {
   if (upper === undefined) return lower
   if (!isMap(lower) || !isMap(upper)) return upper
   const keys = new Set([...Object.keys(lower), ...Object.keys(upper)])
-  return Object.fromEntries([...keys].map((key) => [key, over(lower[key], upper[key])]))
+  return Object.fromEntries([...keys].map((key) => [key, deepMerge(lower[key], upper[key])]))
 }
 
 const isMap = (value: unknown): value is CloudConfig =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
 /** Downloads a cloud-config. Returns null on failure or for other content, such as a captive portal's page. */
-async function blocksAt(url: string): Promise<CloudConfig | null> {
+async function fetchCloudConfig(url: string): Promise<CloudConfig | null> {
   try {
-    const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(ANSWER_MS) })
+    const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
     const chunks: Uint8Array[] = []
     for await (const chunk of body ?? []) {
       chunks.push(chunk)

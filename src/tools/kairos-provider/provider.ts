@@ -53,11 +53,11 @@ const eventSchema = z.object({
 const configSchema = z.object({ config: z.string().nullish() })
 const installSchema = z.object({ provider: z.string().nullish() })
 
-const NOTHING: PluginResponse = { state: '', data: '', error: '', log: '' }
-const failed = (error: string): PluginResponse => ({ ...NOTHING, state: 'error', error })
+const EMPTY_RESPONSE: PluginResponse = { state: '', data: '', error: '', log: '' }
+const failed = (error: string): PluginResponse => ({ ...EMPTY_RESPONSE, state: 'error', error })
 
 /** The Kairos boot modes in which muster does not run. In recovery mode it runs, but only reports its status. */
-const OTHER_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
+const DISABLED_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
 
 const UNIT = 'muster.service'
 /** systemd's unit directories in order of precedence. A unit in the persistent /etc may be from an earlier image. */
@@ -71,9 +71,9 @@ const UNITS = [
 const RUN_UNIT = `run/systemd/system/${UNIT}`
 const RUN_DROP_IN = `run/systemd/system/${UNIT}.d/program.conf`
 /** The directories in which a service finds a program that has no absolute path. */
-const SEARCHED = ['usr/local/bin', 'usr/bin']
+const SERVICE_PATH = ['usr/local/bin', 'usr/bin']
 /** A line that identifies the OpenRC service script that muster ships. */
-const OWN_LINE = '\ndescription="one cluster from one network token"\n'
+const OPENRC_MARKER = '\ndescription="one cluster from one network token"\n'
 const SETTINGS = 'etc/conf.d/muster'
 
 export async function answerEvent(
@@ -86,15 +86,15 @@ export async function answerEvent(
       case 'agent.bootstrap':
         return await bootstrap(await dataOf(text), machine)
       case 'agent.install.challenge':
-        return { ...NOTHING, data: tokenIn(await dataOf(text)) ?? '' }
+        return { ...EMPTY_RESPONSE, data: tokenIn(await dataOf(text)) ?? '' }
       case 'agent.install':
         return failed('muster does not pair by QR code: install with a cloud-config that has a token')
       case 'init.provider.install':
         return install(await dataOf(text), machine)
       case 'init.provider.info':
-        return { ...NOTHING, state: 'non-applicable' }
+        return { ...EMPTY_RESPONSE, state: 'non-applicable' }
       default:
-        return NOTHING
+        return EMPTY_RESPONSE
     }
   } catch (error) {
     return failed(`muster: ${name}: ${errorText(error)}`)
@@ -102,14 +102,14 @@ export async function answerEvent(
 }
 
 async function bootstrap(data: unknown, machine: ProviderMachine): Promise<PluginResponse> {
-  const mode = OTHER_MODES.find((each) => existsSync(join(machine.root, 'run/cos', each)))
-  if (mode !== undefined) return { ...NOTHING, log: `muster stays off: ${mode}` }
-  const blocks = await whole(blocksOf(data), machine)
+  const mode = DISABLED_MODES.find((each) => existsSync(join(machine.root, 'run/cos', each)))
+  if (mode !== undefined) return { ...EMPTY_RESPONSE, log: `muster stays off: ${mode}` }
+  const blocks = await resolveConfigUrl(blocksOf(data), machine)
   const other = otherProvider(machine.root, blocks)
   if (!hasToken(blocks)) {
     const alone = distributionIn(blocks)
     if (alone !== null && other === null) return failed(withoutToken(alone))
-    return { ...NOTHING, log: 'muster stays off: no `muster:` or `p2p:` with a token' }
+    return { ...EMPTY_RESPONSE, log: 'muster stays off: no `muster:` or `p2p:` with a token' }
   }
   if (other !== null) {
     const { message, hint } = otherProviderProblem(other)
@@ -121,15 +121,15 @@ async function bootstrap(data: unknown, machine: ProviderMachine): Promise<Plugi
 }
 
 /** Resolves `config_url`, and saves the result for the daemon, because Kairos does not keep what it downloads. */
-async function whole(told: CloudConfig, machine: ProviderMachine): Promise<CloudConfig> {
-  if (!('config_url' in told)) return told
+async function resolveConfigUrl(received: CloudConfig, machine: ProviderMachine): Promise<CloudConfig> {
+  if (!('config_url' in received)) return received
   const { root, patienceMs } = machine
   const last = await textIn(join(root, LAST_CLOUD_CONFIG))
   const before = last === null ? null : parseCloudConfig(last)
-  const { config, fromUrl } = await withConfigUrl(told, before, root, patienceMs)
+  const { config, fromUrl } = await withConfigUrl(received, before, root, patienceMs)
   const text = clusterConfigText(fromUrl ?? {})
-  await place(machine, KAIROS_CLOUD_CONFIG, text, 0o600)
-  if (fromUrl !== null && text !== last) await place(machine, LAST_CLOUD_CONFIG, text, 0o600)
+  await installFile(machine, KAIROS_CLOUD_CONFIG, text, 0o600)
+  if (fromUrl !== null && text !== last) await installFile(machine, LAST_CLOUD_CONFIG, text, 0o600)
   return config
 }
 
@@ -137,38 +137,38 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
   const { root, muster } = machine
   const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
   const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
-  if (unit === undefined) await place(machine, RUN_UNIT, unitText(muster), 0o644)
+  if (unit === undefined) await installFile(machine, RUN_UNIT, unitText(muster), 0o644)
   // The program may be missing, because the persistent partition hides the image's /usr/local.
   else if (program !== null && !isFound(root, program)) {
-    await place(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
+    await installFile(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
   }
   if (unit === undefined || existsSync(join(root, RUN_DROP_IN)))
-    await must(machine, 'systemctl', ['daemon-reload'])
-  await must(machine, 'systemctl', ['start', '--no-block', UNIT])
-  return { ...NOTHING, state: 'success', log: 'muster is started' }
+    await runOrThrow(machine, 'systemctl', ['daemon-reload'])
+  await runOrThrow(machine, 'systemctl', ['start', '--no-block', UNIT])
+  return { ...EMPTY_RESPONSE, state: 'success', log: 'muster is started' }
 }
 
 async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   const { root, muster } = machine
   const service = 'etc/init.d/muster'
   const found = await textIn(join(root, service))
-  const brought = await textIn(join(root, dirname(dirname(muster)), 'share/muster/muster.initd'))
-  if (found === null && brought === null) {
+  const shipped = await textIn(join(root, dirname(dirname(muster)), 'share/muster/muster.initd'))
+  if (found === null && shipped === null) {
     throw new Error(
       `there is no /${service}: the image must contain it (share/muster/muster.initd of the tarball)`,
     )
   }
   // /etc/init.d is persistent, too: the service may be from an earlier image.
-  if (brought !== null && brought !== found && (found === null || found.includes(OWN_LINE)))
-    await place(machine, service, brought, 0o755)
+  if (shipped !== null && shipped !== found && (found === null || found.includes(OPENRC_MARKER)))
+    await installFile(machine, service, shipped, 0o755)
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(
     await readFile(join(root, service), 'utf8'),
   )?.[1]
   const program = command?.startsWith('/') === false ? 'muster' : command
   if (program !== undefined && !isFound(root, program) && !existsSync(join(root, SETTINGS)))
-    await place(machine, SETTINGS, `MUSTER_COMMAND=${muster}\n`, 0o644)
-  await must(machine, 'rc-service', ['muster', 'start'])
-  return { ...NOTHING, state: 'success', log: 'muster is started' }
+    await installFile(machine, SETTINGS, `MUSTER_COMMAND=${muster}\n`, 0o644)
+  await runOrThrow(machine, 'rc-service', ['muster', 'start'])
+  return { ...EMPTY_RESPONSE, state: 'success', log: 'muster is started' }
 }
 
 const programIn = (unit: string): string | null =>
@@ -177,14 +177,14 @@ const programIn = (unit: string): string | null =>
 const isFound = (root: string, program: string): boolean =>
   program.startsWith('/')
     ? existsSync(join(root, program))
-    : SEARCHED.some((directory) => existsSync(join(root, directory, program)))
+    : SERVICE_PATH.some((directory) => existsSync(join(root, directory, program)))
 
 /** Generates a systemd unit for images that do not include muster.service. */
 const unitText = (muster: string): string =>
   `[Unit]
 Description=muster: one cluster from one network token
 After=local-fs.target network.target cos-setup-boot.service
-${OTHER_MODES.map((mode) => `ConditionPathExists=!/run/cos/${mode}`).join('\n')}
+${DISABLED_MODES.map((mode) => `ConditionPathExists=!/run/cos/${mode}`).join('\n')}
 StartLimitIntervalSec=0
 
 [Service]
@@ -201,8 +201,8 @@ LimitNOFILE=65536
 
 function install(data: unknown, { version }: ProviderMachine): PluginResponse {
   const asked = installSchema.safeParse(data).data?.provider ?? ''
-  if (asked !== 'muster') return { ...NOTHING, state: 'non-applicable' }
-  return { ...NOTHING, state: 'success', data: JSON.stringify({ provider: 'muster', version }) }
+  if (asked !== 'muster') return { ...EMPTY_RESPONSE, state: 'non-applicable' }
+  return { ...EMPTY_RESPONSE, state: 'success', data: JSON.stringify({ provider: 'muster', version }) }
 }
 
 const withoutToken = (distribution: string): string =>
@@ -226,13 +226,18 @@ async function dataOf(text: string): Promise<unknown> {
 
 const textIn = (path: string): Promise<string | null> => readFile(path, 'utf8').catch(() => null)
 
-async function place({ root }: ProviderMachine, path: string, text: string, mode: number): Promise<void> {
+async function installFile(
+  { root }: ProviderMachine,
+  path: string,
+  text: string,
+  mode: number,
+): Promise<void> {
   const at = join(root, path)
   await mkdir(dirname(at), { recursive: true })
   await writeFile(at, text, { mode })
 }
 
-async function must({ run }: ProviderMachine, program: string, args: readonly string[]): Promise<void> {
+async function runOrThrow({ run }: ProviderMachine, program: string, args: readonly string[]): Promise<void> {
   const code = await run(program, args)
   if (code !== 0) throw new Error(`${program} ${args.join(' ')} exited with code ${code}`)
 }

@@ -61,10 +61,10 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
   let isStopping = false
   const ended = child.then(() => {
     if (isStopping) return new Promise<never>(() => undefined)
-    const said = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
+    const output = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
-      `dnsmasq exited: ${explainDenial('dnsmasq', said) || 'it gave no reason'}`,
+      `dnsmasq exited: ${explainDenial('dnsmasq', output) || 'it gave no reason'}`,
       '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
     )
   })
@@ -106,7 +106,7 @@ export function dnsmasqArguments({
     // Leases are infinite, so that machines keep their addresses after this server stops. A later run needs the lease
     // file, because dnsmasq's ping check before an offer is limited to six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
-    ...(reserved === null ? [] : [`--dhcp-host=${NOBODY},${reserved}`]),
+    ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [
       `--dhcp-match=set:kind${kind},option:client-arch,${kind}`,
       `--dhcp-boot=tag:kind${kind},${file}`,
@@ -115,7 +115,7 @@ export function dnsmasqArguments({
 }
 
 /** A locally administered MAC address that no hardware has. It is used to reserve an IP address. */
-const NOBODY = '02:00:00:00:00:00'
+const UNUSED_MAC = '02:00:00:00:00:00'
 
 /** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */
 export function rangeBeside(address: string, netmask: string): readonly [string, string] {
@@ -134,10 +134,10 @@ export function reader(): (line: string) => Seen | null {
   /** The PXE architecture type of each client, by DHCP transaction ID. */
   const kinds = new Map<string, string>()
   return (line) => {
-    const [, question = '', kind = ''] = /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
+    const [, transaction = '', kind = ''] = /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
     if (kind !== '') {
       if (kinds.size > 1_000) kinds.clear()
-      kinds.set(question, String(Number(kind)))
+      kinds.set(transaction, String(Number(kind)))
       return null
     }
     const asked = /: (\d+) (?:PXE|DHCPDISCOVER)\(\S+\) (?:(\d+\.\d+\.\d+\.\d+) )?([\da-f:]{17}) ?(\S*)/.exec(

@@ -14,7 +14,7 @@ import type { Answer, Question } from './questions.ts'
 /** The port is fixed, so that waiting installers can reconnect after the server restarts. */
 const PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
-const CARD = /^[\da-f]{2}(:[\da-f]{2}){5}$/
+const MAC_ADDRESS = /^[\da-f]{2}(:[\da-f]{2}){5}$/
 const BOOT_ID = /^[\da-f-]{36}$/
 /** The largest chunk that a client may request, in MiB. */
 const SIZE_MAX = 64
@@ -69,10 +69,15 @@ async function answer(request: IncomingMessage, response: ServerResponse, option
   const [at, size] = [Number(second), Number(third)]
   if (request.method === 'GET' && what === 'wipe') {
     response.end(wipe.join(','))
-  } else if (request.method === 'POST' && what === 'machines' && CARD.test(first)) {
+  } else if (request.method === 'POST' && what === 'machines' && MAC_ADDRESS.test(first)) {
     onReport({ card: first, address, state: second, text: await textOf(request) })
     response.end()
-  } else if (request.method === 'POST' && what === 'questions' && CARD.test(first) && BOOT_ID.test(second)) {
+  } else if (
+    request.method === 'POST' &&
+    what === 'questions' &&
+    MAC_ADDRESS.test(first) &&
+    BOOT_ID.test(second)
+  ) {
     response.end(answerTo({ card: first, address, boot: second, text: await textOf(request) }))
   } else if (request.method === 'GET' && what === 'image' && first === image.id && isPiece(at, size, image)) {
     response.writeHead(200, { 'content-length': size * MIB })

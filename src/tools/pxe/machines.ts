@@ -46,7 +46,7 @@ export type MachineState =
   | Reported
 
 /** Whether a machine in each state skips the installer at its next boot. Other states keep the previous value. */
-const LEAVES: Partial<Record<MachineState, Machine['leaves']>> = {
+const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['leaves']>> = {
   installed: 'always',
   asks: 'always',
   unfit: 'always',
@@ -61,12 +61,12 @@ export const LEAVING_FILE = 'machines.cfg'
 const MACHINES_MAX = 4_096
 
 /** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
-const IGNORED_MS = 45_000
-const IGNORES =
+const DOWNLOAD_TIMEOUT_MS = 45_000
+const NO_DOWNLOAD_TEXT =
   'asked, and loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
 /** How long to wait for the installer's first report. Hardware needs under a minute, but emulators are slower. */
-const SILENT_MS = 300_000
-const SILENT =
+const INSTALLER_TIMEOUT_MS = 300_000
+const NO_REPORT_TEXT =
   'got the installer, and has been silent since. Look at its screen, or use `muster image stick`, which needs no network'
 const BOOT_PROGRAM = 'is loading the boot program'
 /** shim downloads the signed GRUB, so this step proves that the firmware has started shim. */
@@ -102,7 +102,7 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
 ])
 /** GRUB requests this file to report a 32-bit x86 CPU (config/installer/grub.cfg). */
 const OTHER_CPU = 'processor.cfg'
-const UNFIT = 'is not the kind of machine that the system is for'
+const WRONG_HARDWARE_TEXT = 'is not the kind of machine that the system is for'
 const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
 
 export class Machines {
@@ -118,10 +118,10 @@ export class Machines {
 
   seen({ kind, card, address, what }: Seen, now: number): void {
     const known = card ?? [...this.all.values()].find((one) => one.address === address)?.card
-    const whose = known ?? interfaceOf(address)
+    const mac = known ?? macAddressOf(address)
     // Ignore ordinary DHCP clients.
-    if (whose === null || (what === null && !this.all.has(whose))) return
-    const machine = this.#get(whose, now)
+    if (mac === null || (what === null && !this.all.has(mac))) return
+    const machine = this.#get(mac, now)
     if (machine === null) return
     if (address !== null) machine.address = address
     if (kind === 'loaded') {
@@ -131,7 +131,7 @@ export class Machines {
       }
       const text = STEPS[what ?? '']
       if (text !== undefined) this.#change(machine, 'loading', text, now)
-      if (what === OTHER_CPU) this.#change(machine, 'unfit', UNFIT, now)
+      if (what === OTHER_CPU) this.#change(machine, 'unfit', WRONG_HARDWARE_TEXT, now)
       return
     }
     if (kind !== 'asked') return
@@ -139,7 +139,7 @@ export class Machines {
     const isOurs = this.#kinds.includes(Number(what))
     const hardware = KINDS[what ?? ''] ?? `hardware of kind ${what}`
     if (isOurs) this.#change(machine, 'asked', `is asking for something to boot (${hardware})`, now)
-    else this.#change(machine, 'unfit', `${UNFIT} (${hardware})`, now)
+    else this.#change(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
   }
 
   reported({ card, address, state, text }: Report, now: number): void {
@@ -151,7 +151,7 @@ export class Machines {
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
       // Set the state too, because the report that writing started may have been lost.
-      Object.assign(machine, { state: named, leaves: LEAVES[named] })
+      Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
     } else this.#change(machine, named, text, now)
@@ -162,7 +162,7 @@ export class Machines {
    * @param place the machine's cluster membership, or null if it has not joined yet
    */
   runsMuster(address: string, place: ClusterPlace | null, now: number): Machine | null {
-    const machine = this.all.get(interfaceOf(address) ?? '')
+    const machine = this.all.get(macAddressOf(address) ?? '')
     if (machine === undefined) return null
     machine.address = address
     if (place === null) this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
@@ -175,11 +175,13 @@ export class Machines {
   look(now: number): void {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
-      if (state === 'asked' && now - heardAt > IGNORED_MS) this.#change(machine, 'ignores', IGNORES, now)
+      if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS)
+        this.#change(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
       const stuck = state === 'loading' ? STUCK.get(text) : undefined
-      if (stuck !== undefined && now - heardAt > IGNORED_MS) this.#change(machine, 'stuck', stuck, now)
-      if (state === 'loading' && text === STEPS.initrd && now - heardAt > SILENT_MS)
-        this.#change(machine, 'silent', SILENT, now)
+      if (stuck !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS)
+        this.#change(machine, 'stuck', stuck, now)
+      if (state === 'loading' && text === STEPS.initrd && now - heardAt > INSTALLER_TIMEOUT_MS)
+        this.#change(machine, 'silent', NO_REPORT_TEXT, now)
     }
   }
 
@@ -196,13 +198,19 @@ export class Machines {
 
   #change(machine: Machine, state: MachineState, text: string, heardAt: number): void {
     if (machine.state === state && machine.text === text) return
-    Object.assign(machine, { state, text, heardAt, percent: null, leaves: LEAVES[state] ?? machine.leaves })
+    Object.assign(machine, {
+      state,
+      text,
+      heardAt,
+      percent: null,
+      leaves: SKIPS_INSTALLER[state] ?? machine.leaves,
+    })
     this.#onChange(machine)
   }
 }
 
 /** Looks up the MAC address of a recently contacted IP address in the ARP table. */
-function interfaceOf(address: string | null): string | null {
+function macAddressOf(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')
     .map((line) => line.split(/\s+/))

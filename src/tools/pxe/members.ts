@@ -27,22 +27,22 @@ export async function followMembers(token: Token, options: Options): Promise<() 
   let members: readonly Member[] = []
   let newest = { era: '', index: -1 }
 
-  const tell = (peer: NodeId): void => {
+  const reportPeer = (peer: NodeId): void => {
     const ip = ips.get(peer)
     if (ip !== undefined) options.onMuster(ip, members.find(({ id }) => id === peer) ?? null)
   }
-  const take = (next: readonly Member[]): void => {
+  const setMembers = (next: readonly Member[]): void => {
     members = next
-    for (const peer of ips.keys()) tell(peer)
+    for (const peer of ips.keys()) reportPeer(peer)
     options.onCluster(members.length)
   }
-  const hear = (message: Message): Message | null => {
+  const handleMessage = (message: Message): Message | null => {
     switch (message.kind) {
       case 'genesis.share':
-        if (newest.index <= 0) take(message.certified.genesis.members)
+        if (newest.index <= 0) setMembers(message.certified.genesis.members)
         return null
       case 'plan.share':
-        take(message.certified.plan.members)
+        setMembers(message.certified.plan.members)
         return null
       case 'digest': {
         const era = message.era ?? message.genesis
@@ -68,13 +68,13 @@ export async function followMembers(token: Token, options: Options): Promise<() 
     isMember: () => true,
     rules: { fault: () => null, newest: () => 0 },
     onMessage: (from, bytes) => {
-      const answer = hear(decodeMessage(bytes))
+      const answer = handleMessage(decodeMessage(bytes))
       if (answer !== null) network.send(from, encodeMessage(answer))
     },
     onConnected: (peer, addresses) => {
       const ip = addresses.map((text) => /^\/ip4\/([^/]+)/.exec(text)?.[1]).find((one) => one !== undefined)
       if (ip !== undefined) ips.set(peer, ip)
-      tell(peer)
+      reportPeer(peer)
     },
     onDisconnected: (peer) => void ips.delete(peer),
     onAddresses: () => undefined,

@@ -21,16 +21,15 @@ export function chooseInterface(name: string | null): BootInterface {
       .slice(0, 1)
       .map(({ address, netmask }) => ({ name, address, netmask })),
   )
-  const has = (card: BootInterface, what: string): boolean =>
-    existsSync(`/sys/class/net/${card.name}/${what}`)
+  const has = (nic: BootInterface, what: string): boolean => existsSync(`/sys/class/net/${nic.name}/${what}`)
   // Prefer physical interfaces to virtual ones such as container bridges, and prefer Ethernet to Wi-Fi.
-  const real = all.filter((card) => has(card, 'device'))
-  const wired = real.filter((card) => !has(card, 'wireless'))
-  const cards = [wired, real].find(({ length }) => length > 0) ?? all
-  const fitting = name === null ? cards : all.filter((card) => card.name === name)
+  const real = all.filter((nic) => has(nic, 'device'))
+  const wired = real.filter((nic) => !has(nic, 'wireless'))
+  const nics = [wired, real].find(({ length }) => length > 0) ?? all
+  const fitting = name === null ? nics : all.filter((nic) => nic.name === name)
   const [chosen, ...others] = fitting
   if (chosen !== undefined && others.length === 0) return chosen
-  const known = all.map((card) => `${card.name} (${card.address})`).join(', ') || 'none'
+  const known = all.map((nic) => `${nic.name} (${nic.address})`).join(', ') || 'none'
   if (name !== null)
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',

@@ -22,7 +22,7 @@ export type Answer = 'yes' | 'no' | 'wait' | 'nobody'
 /** Prompts the user. @param withdrawn aborts when the machine stops waiting @param answer is called at most once */
 export type AskPerson = (question: Question, withdrawn: AbortSignal, answer: (isYes: boolean) => void) => void
 
-interface Asked {
+interface PendingQuestion {
   readonly question: Question
   readonly withdrawal: AbortController
   answer: Answer
@@ -30,13 +30,13 @@ interface Asked {
 }
 
 /** A prompt expires if the machine does not repeat it within this time, which allows for two request timeouts. */
-const GONE_MS = 45_000
+const EXPIRY_MS = 45_000
 /** The maximum number of pending prompts. */
 const OPEN_MAX = 512
 
 export class Questions {
   readonly #ask: AskPerson | null
-  readonly #byCard = new Map<string, Asked>()
+  readonly #byMac = new Map<string, PendingQuestion>()
 
   constructor(ask: AskPerson | null) {
     this.#ask = ask
@@ -44,15 +44,20 @@ export class Questions {
 
   answerTo(question: Question, now: number): Answer {
     if (this.#ask === null) return 'nobody'
-    const known = this.#byCard.get(question.card)
+    const known = this.#byMac.get(question.card)
     if (known !== undefined && isDeepStrictEqual(known.question, question)) {
       known.heardAt = now
       return known.answer
     }
     this.withdraw(question.card)
-    if (this.#byCard.size >= OPEN_MAX) return 'wait'
-    const asked: Asked = { question, withdrawal: new AbortController(), answer: 'wait', heardAt: now }
-    this.#byCard.set(question.card, asked)
+    if (this.#byMac.size >= OPEN_MAX) return 'wait'
+    const asked: PendingQuestion = {
+      question,
+      withdrawal: new AbortController(),
+      answer: 'wait',
+      heardAt: now,
+    }
+    this.#byMac.set(question.card, asked)
     this.#ask(question, asked.withdrawal.signal, (isYes) => {
       asked.answer = isYes ? 'yes' : 'no'
     })
@@ -61,12 +66,12 @@ export class Questions {
 
   /** Forgets this machine's question, and its answer. */
   withdraw(card: string): void {
-    this.#byCard.get(card)?.withdrawal.abort()
-    this.#byCard.delete(card)
+    this.#byMac.get(card)?.withdrawal.abort()
+    this.#byMac.delete(card)
   }
 
   /** Withdraws the prompts that their machines have stopped repeating. */
   look(now: number): void {
-    for (const [card, { heardAt }] of this.#byCard) if (now - heardAt > GONE_MS) this.withdraw(card)
+    for (const [card, { heardAt }] of this.#byMac) if (now - heardAt > EXPIRY_MS) this.withdraw(card)
   }
 }

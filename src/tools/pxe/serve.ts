@@ -61,7 +61,7 @@ export interface ServeOptions {
   onWhole(): void
 }
 
-const LOOK_MS = 5_000
+const CHECK_INTERVAL_MS = 5_000
 
 /** Serves the image until the signal aborts, and resolves after cleanup. @throws ServeError, DiskError */
 export async function serveImage(path: string, options: ServeOptions): Promise<void> {
@@ -77,22 +77,22 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   const image = await readDiskImage(path)
   // Use /tmp, because the dnsmasq user may not be able to read other directories.
   const directory = await mkdtemp('/tmp/muster-serve-')
-  await using ending = new AsyncDisposableStack()
-  ending.defer(() => rm(directory, { recursive: true, force: true }))
+  await using cleanup = new AsyncDisposableStack()
+  cleanup.defer(() => rm(directory, { recursive: true, force: true }))
   await chmod(directory, 0o755)
   await checkDhcp(card, directory, options)
 
   options.onStep('reading the disk')
   const { offer, cluster, mark } = await prepare(image, directory, card, options)
   const { token = null, address = null } = cluster ?? {}
-  const remark = address === null ? null : sharedAddressWarning(address, card)
-  if (remark !== null) options.onStep(remark)
+  const warning = address === null ? null : sharedAddressWarning(address, card)
+  if (warning !== null) options.onStep(warning)
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
   const tftp = join(directory, 'tftp')
   const questions = new Questions(options.ask)
   const machines = new Machines([...offer.files.keys()], (machine) => {
     if (machine.state !== 'waits') questions.withdraw(machine.card)
-    writeLeaving(tftp, machines)
+    writeSkipList(tftp, machines)
     options.onMachine(machine)
   })
   const server = await startImageServer({
@@ -102,7 +102,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     onReport: (report) => machines.reported(report, performance.now()),
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
-  ending.defer(() => server.stop())
+  cleanup.defer(() => server.stop())
   await writeBootFiles(tftp, { image, card, url: server.url, wipe, mark })
   const dnsmasq = startDnsmasq({
     card,
@@ -113,19 +113,19 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     leases: `${path}.leases`,
     onSeen: (seen) => machines.seen(seen, performance.now()),
   })
-  ending.defer(() => dnsmasq.stop())
+  cleanup.defer(() => dnsmasq.stop())
   const timer = setInterval(() => {
     machines.look(performance.now())
     questions.look(performance.now())
-  }, LOOK_MS)
-  ending.defer(() => clearInterval(timer))
-  if (token !== null) ending.defer(await followCluster(token, machines, options))
+  }, CHECK_INTERVAL_MS)
+  cleanup.defer(() => clearInterval(timer))
+  if (token !== null) cleanup.defer(await followCluster(token, machines, options))
   options.onReady(card)
   await Promise.race([dnsmasq.ended, aborted(signal, dnsmasq)])
 }
 
 /** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
-function writeLeaving(tftp: string, machines: Machines): void {
+function writeSkipList(tftp: string, machines: Machines): void {
   const lines = [...machines.all.values()]
     .filter(({ leaves }) => leaves !== 'no')
     .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)

@@ -16,7 +16,7 @@ const STEPS: readonly (readonly [RegExp, string])[] = [
 
 /** The number of log lines to keep, which is enough for apt's report of a dependency conflict. */
 const LINES_KEPT = 400
-const LINES_TOLD = 12
+const LINES_SHOWN = 12
 
 export class BuildLog {
   readonly #progress: BuildProgress
@@ -83,9 +83,9 @@ export class BuildLog {
       ]
     // Everything after mmdebstrap's first error is cleanup output.
     const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))
-    const said = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')
+    const output = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')
     return [
-      `the build failed while ${this.#step || 'starting mmdebstrap'}:\n${said.slice(-LINES_TOLD).join('\n')}`,
+      `the build failed while ${this.#step || 'starting mmdebstrap'}:\n${output.slice(-LINES_SHOWN).join('\n')}`,
       'if these lines name one of your packages or files, leave it out; else run the command again',
     ]
   }

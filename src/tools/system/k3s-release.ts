@@ -5,7 +5,7 @@ import { releaseArtefact, releaseChecksum } from '../../host/downloads/k3s-relea
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 
 /** The default architectures. Both are included, because the target machines may differ from the build host. */
-const USUAL: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
+const DEFAULT_ARCHITECTURES: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
 
 /** @param architectures the target architectures, or an empty list for amd64 and arm64 @throws ContentError */
 export async function withRelease(
@@ -19,7 +19,7 @@ export async function withRelease(
   if (k3s === null || k3s.artefacts.length > 0) return settings
   const version = k3s.version ?? source.tested.version
   const artefacts = await Promise.all(
-    (architectures.length > 0 ? architectures : USUAL).map(async (arch) => {
+    (architectures.length > 0 ? architectures : DEFAULT_ARCHITECTURES).map(async (arch) => {
       const sha256 = await releaseChecksum(source, { version, arch }, origin, signal)
       return { arch, sha256, url: releaseArtefact(source, { version, arch }, sha256).url }
     }),

@@ -23,7 +23,7 @@ export interface KubernetesSource {
   readonly folder: string
 }
 
-interface Surroundings {
+interface DownloadContext {
   readonly work: string
   readonly signal: AbortSignal
   onStep(text: string): void
@@ -34,7 +34,7 @@ interface Surroundings {
 export async function kubernetesFor(
   arch: DebianArchitecture,
   { cluster, releases, origin, folder }: KubernetesSource,
-  { work, signal, onStep, onBytes }: Surroundings,
+  { work, signal, onStep, onBytes }: DownloadContext,
 ): Promise<string | null> {
   const { distribution: kind } = cluster
   const { k3s } = kind === 'k3s' ? await withRelease(cluster, [arch], releases, origin, signal) : cluster

@@ -64,9 +64,9 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     source(`${mirror}-security`, `${SUITE}-security`),
   ]
   // Namespaces clean up the build's mounts and processes on any exit, and hide the host name from packages.
-  const apart = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
+  const unshareFlags = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
   const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
-  const running = execa('unshare', [...apart, ...named, ...mmdebstrap], {
+  const running = execa('unshare', [...unshareFlags, ...named, ...mmdebstrap], {
     env: environmentOf(options),
     extendEnv: false,
     stdin: 'ignore',

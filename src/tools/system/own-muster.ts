@@ -8,12 +8,13 @@ import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
 /** Files that are not copied, because the image has its own glibc, tools and Node.js binary. */
-const LEFT_OUT = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
+const EXCLUDED = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
 /** @param program the running muster entry script @param prefix the directory that becomes /usr in the image */
 export async function placeMuster(program: string, prefix: string, signal: AbortSignal): Promise<void> {
   const installed = prefixOf(program)
-  const files = installed === null ? await ofProject(dirname(dirname(program)), signal) : ofPackage(installed)
+  const files =
+    installed === null ? await projectFiles(dirname(dirname(program)), signal) : installedFiles(installed)
   for (const { path, bytes, mode } of files) {
     await mkdir(dirname(join(prefix, path)), { recursive: true })
     await writeFile(join(prefix, path), bytes)
@@ -27,15 +28,15 @@ export async function placeProgram(from: string, to: string): Promise<void> {
   await chmod(to, 0o755)
 }
 
-function ofPackage(prefix: string): PackageFile[] {
-  return globSync(INSTALLED, { cwd: prefix, exclude: LEFT_OUT }).flatMap((path) => {
+function installedFiles(prefix: string): PackageFile[] {
+  return globSync(INSTALLED, { cwd: prefix, exclude: EXCLUDED }).flatMap((path) => {
     const found = statSync(join(prefix, path))
     if (!found.isFile()) return []
     return [{ path, bytes: readFileSync(join(prefix, path)), mode: found.mode & 0o100 ? 0o755 : 0o644 }]
   })
 }
 
-async function ofProject(root: string, signal: AbortSignal): Promise<PackageFile[]> {
+async function projectFiles(root: string, signal: AbortSignal): Promise<PackageFile[]> {
   if (!existsSync(join(root, 'config/debian/install.sh')))
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
