@@ -363,7 +363,7 @@ ask_at_screen() {
 		say ''
 		if [ "$state" != asks ]; then
 			say "$why"
-			prompt 'Take the stick out and restart the machine, or press Enter to look at its disks again.' >/dev/null
+			prompt 'Remove the USB stick and restart the machine, or press Enter to rescan its disks.' >/dev/null
 			declined='' offered=''
 			choose && return
 			continue
@@ -419,8 +419,8 @@ ask_server() {
 		choose && return
 	done
 	case $state,$told in
-	declined,*) tell declined "$why The machine boots what it has." ;;
-	*,wait*) tell unanswered 'Nothing was written, because nobody answered. The machine boots what it has, and asks again at its next boot from the network.' ;;
+	declined,*) tell declined "$why The machine boots its existing system." ;;
+	*,wait*) tell unanswered 'Nothing was written, because nobody answered. The machine boots its existing system, and asks again at its next boot from the network.' ;;
 	esac
 	start_again
 }
@@ -442,7 +442,7 @@ fetch() {
 if [ -n "$server" ]; then
 	broken='The image does not arrive intact: is `muster image serve` still running, and its file unchanged?'
 else
-	broken='The image on the stick is damaged: make the stick again, or use another one.'
+	broken='The image on the USB stick is damaged: make the stick again, or use another one.'
 fi
 fail() {
 	make_blank "$disk" && set -- "$1 The disk counts as blank now."
@@ -470,7 +470,7 @@ verify() {
 	while read -r at size sum place; do
 		if [ "$sum" != 0 ]; then
 			is=$(dd if="/dev/$disk" bs=$MIB skip="$at" count="$size" 2>/dev/null | sha256sum)
-			[ "$is" = "$sum  -" ] || fail "$(about "$disk") does not keep what is written to it."
+			[ "$is" = "$sum  -" ] || fail "$(about "$disk") returns different data than was written to it."
 		fi
 		progress "$size"
 	done <"$1"
@@ -491,11 +491,11 @@ say 'muster: looking for the disks of this machine...'
 load_drivers
 find_card
 if [ -n "$server" ]; then
-	has_card || say 'The system has no driver for the network card of this machine: install it from a stick.'
-	until connect; do say "No answer from $server: is the cable in, and \`muster image serve\` running?"; done
+	has_card || say 'The system has no driver for the network interface of this machine: install it from a USB stick.'
+	until connect; do say "No answer from $server: is the cable connected, and \`muster image serve\` running?"; done
 else
 	until find_stick; do
-		say 'Waiting for the stick that this machine booted from...'
+		say 'Waiting for the USB stick that this machine booted from...'
 		load_drivers
 	done
 fi
@@ -515,7 +515,7 @@ verify /pieces
 put_mark "$disk" || fail "$(about "$disk") cannot be written."
 write_all /ends
 verify /ends
-is_installed "$disk" && is_marked "$disk" || fail "$(about "$disk") does not keep what is written to it."
+is_installed "$disk" && is_marked "$disk" || fail "$(about "$disk") returns different data than was written to it."
 boot_next
 tell installed 'Installed. The machine boots from its disk now.'
 start_again

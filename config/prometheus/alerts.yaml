@@ -9,28 +9,28 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.job }}{{ . }}: {{ end }}no member of the cluster answers Prometheus"
-          description: "All are off, or Prometheus does not reach the mesh."
+          description: "All machines are down, or Prometheus cannot reach the mesh."
       - alert: MusterMachineSilent
         expr: max by (job, node, role) (muster_peer_alive) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.node }} ({{ $labels.role }}) is silent"
-          description: "No other machine hears it. `muster status` says since when, and whether another one replaces it."
+          summary: "{{ $labels.job }}: {{ $labels.node }} ({{ $labels.role }}) is unreachable"
+          description: "No other machine can reach this machine. `muster status` shows since when, and whether it will be replaced."
       - alert: MusterNoLeader
         expr: max by (job) (muster_has_leader) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader"
-          description: "Too few servers reach each other. Everything keeps running, and nothing can be changed until one is back."
+          description: "The servers have lost quorum. Workloads keep running, but nothing can be changed until quorum is restored."
       - alert: MusterDatastoreUnhealthy
         expr: max by (job) (muster_distribution_healthy) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the datastore is not healthy"
-          description: "No server calls it healthy. `muster status` names the members."
+          description: "No server reports a healthy datastore. `muster status` names the members."
       - alert: MusterAppDown
         expr: max by (job) (muster_app_outages) > 0
         for: 1m
@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a rollout ({{ $labels.kind }}) has halted"
-          description: "`muster rollout status` says on which machine, and why. No other machine is touched until a person resumes."
+          description: "`muster rollout status` says on which machine, and why. No other machine is touched until an operator resumes the rollout."
       - alert: MusterProblem
         expr: muster_problem{severity="error"} == 1
         for: 2m
@@ -65,4 +65,4 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.job }}: machines run different releases of muster"
-          description: "They work together. New features start once all have the newer one."
+          description: "The releases are compatible. New features need the newer release on all machines."

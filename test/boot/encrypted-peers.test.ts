@@ -96,7 +96,7 @@ step('no secret is on a raw disk', async () => {
 
 step('all three open after a power cut, with new addresses', async () => {
   await site.renumber()
-  await all((box) => box.powerOn().then(() => box.shows('disk: it is open')))
+  await all((box) => box.powerOn().then(() => box.shows('disk: unlocked')))
   await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
   await all(async (box) => expect(await box.run(`cat ${VOLUME}`)).toBe(SECRETS.volume))
   expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(SECRETS.log)

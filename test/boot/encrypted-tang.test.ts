@@ -75,8 +75,8 @@ step('an upgrade does not reboot it while the server is away', async () => {
 
 step('a new system that reaches no keeper gives way to the last one', async () => {
   await site.person.order('rollout', 'resume', '--yes')
-  await a.shows('disk: no keeper has opened the disk')
-  await a.shows('disk: it is open')
+  await a.shows('disk: no unlock server has unlocked the disk')
+  await a.shows('disk: unlocked')
   await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
   await site.person.order('rollout', 'abort', '--yes')
 })

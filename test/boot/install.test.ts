@@ -122,7 +122,7 @@ it('asks at the machine’s own screen, and deletes Windows only after a yes', a
   await answers('(2 GB). Delete it? [y/N]', '\n', 'the answer was no')
   expect(machine.console).toMatch(/Windows on vd. \(2 GB\)/)
   expect(machine.console).not.toContain('Installing')
-  await answers('look at its disks again.', '\n', 'Microsoft reserved partition')
+  await answers('rescan its disks.', '\n', 'Microsoft reserved partition')
   await answers('(2 GB). Delete it? [y/N]', 'y\n', IS_UP)
 })
 
@@ -189,9 +189,9 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
   expect(await laptop.end()).toBe(0)
   for (const number of [1, 2])
     expect(saidOf(number)).toMatch(
-      /is asking for something[\s\S]*Installing on vda[\s\S]* 9\d %[\s\S]*Installed\./,
+      /is requesting a network boot[\s\S]*Installing on vda[\s\S]* 9\d %[\s\S]*Installed\./,
     )
-  expect(saidOf(3)).toContain('is not the kind of machine')
+  expect(saidOf(3)).toContain('has a CPU or firmware type that the image does not support')
 })
 
 it('the terminal asks for each machine in turn, and only the one with a yes loses its disk', async () => {
@@ -225,7 +225,7 @@ it('the terminal asks for each machine in turn, and only the one with a yes lose
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
-it('on a switch of their own too, where a named machine gets the same image anew, and another one boots what it has', async () => {
+it('on a switch of their own too, where a named machine gets the same image anew, and another one boots its existing system', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
   await using laptop = await lan.serve(

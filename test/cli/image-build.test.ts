@@ -125,7 +125,7 @@ describe('the cloud-config', () => {
     ['image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
     ['image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
     ['image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
-    ['image: {files: .}', /image\.files: has this file in it, whose token/],
+    ['image: {files: .}', /image\.files: contains this cloud-config, whose token/],
     ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
     ['timzone: UTC', /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/],
   ])('is refused before any work with %s', async (line, said) => {

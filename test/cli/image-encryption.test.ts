@@ -90,7 +90,7 @@ describe('disk_encryption', () => {
     ['disk_encryption: luks', 'neither true nor false'],
     ['disk_encryption: {tpm: true, tang: ["http://a"]}', 'the one key `tang`'],
     ['disk_encryption: {tang: []}', 'names no server'],
-    ['disk_encryption: {tang: [192.168.1.1]}', 'not the address of a tang server'],
+    ['disk_encryption: {tang: [192.168.1.1]}', 'not the URL of a tang server'],
     ['disk_encryption: {tang: [{url: "http://a", thumbprint: any}]}', 'not the thumbprint'],
     ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
     ['disk_encryption:', 'is empty'],

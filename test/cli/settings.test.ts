@@ -148,7 +148,11 @@ describe('muster config set', () => {
     [['servers'], 'servers has no value', 'muster config unset servers'],
     [['servers.many', '3'], 'muster.servers.many: unknown key', 'muster.servers is a single value'],
     [['vpn.port', '51999'], 'muster.vpn.port: is set on each machine', '/etc/muster/muster.yaml'],
-    [['vpn.cidr', '10.9.0.0/16'], 'muster.vpn.cidr: cannot change after founding', 'create a new cluster'],
+    [
+      ['vpn.cidr', '10.9.0.0/16'],
+      'muster.vpn.cidr: cannot change after the cluster has formed',
+      'create a new cluster',
+    ],
     [['distribution', '{}'], 'muster.distribution: is a group of settings', 'name one'],
     [['distribution.bin', './k3s'], 'is set on each machine', 'muster k3s upgrade FILE'],
     [['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],

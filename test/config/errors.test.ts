@@ -137,7 +137,7 @@ describe('a value', () => {
       'discovery: {rendezvous: [/ip4/192.0.2.7/udp/4001/quic-v1/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ]}',
       '4 muster.discovery.rendezvous.0: uses ip4/udp/quic-v1, but muster connects only over TCP',
     ],
-    ['founders: []', '4 muster.founders: is empty, so no machine could found the cluster'],
+    ['founders: []', '4 muster.founders: is empty, so no machine could form the cluster'],
     [
       'founders: [me]',
       '4 muster.founders.0: is not a node ID, which begins with 12D3KooW: see self.id in `muster status --json`',
@@ -154,7 +154,7 @@ describe('a value', () => {
     [`socket: /${'s'.repeat(120)}`, '4 muster.socket: must not be longer than 107 bytes'],
     [
       'backups: {s3: "https://s3.example.org/100%"}',
-      '4 muster.backups.s3: is not the address of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25',
+      '4 muster.backups.s3: is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25',
     ],
     [
       'backups: {s3: "http://[fe80::1]/backups"}',
@@ -176,14 +176,14 @@ describe('a value', () => {
       '5 muster.max_nodes: is 300, but 10.86.0.0/24 has addresses for 254',
     ])
     expect(faultsIn(muster('max_nodes: 2'))).toEqual([
-      '4 muster.max_nodes: leaves room for 2 nodes, but 3 are expected on the first day',
+      '4 muster.max_nodes: leaves room for 2 nodes, but 3 are expected initially',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: names 1, but 3 are needed to found a cluster of 3',
+      '4 muster.founders: names 1, but 3 are needed to form a cluster of 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([
-      '4 muster.vpn.cidr: leaves room for 254 nodes, but 300 are expected on the first day',
+      '4 muster.vpn.cidr: leaves room for 254 nodes, but 300 are expected initially',
     ])
   })
 })

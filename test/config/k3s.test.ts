@@ -381,7 +381,7 @@ describe('a checksum', () => {
     ],
     [
       `{url: "${URL_K3S}", checksum: "https://get.example/sha256sum-amd64.txt"}`,
-      '5 muster.distribution.download.amd64.checksum: must be the hash itself, or a file on this machine, not an address',
+      '5 muster.distribution.download.amd64.checksum: must be the hash itself, or a file on this machine, not a URL',
     ],
     [
       `{url: "https://me:${PASSWORD}@get.example/k3s", checksum: ${HASH}}`,
@@ -456,7 +456,7 @@ describe('a datastore that is somewhere else', () => {
   it.each([
     [
       ['external_db: postgres://a', 'external_db_file: b'],
-      /^5 .*external_db_file: names a file, but an address is also set in/,
+      /^5 .*external_db_file: names a file, but a URL is also set in/,
     ],
     [['external_db_file: missing'], /missing does not exist$/],
   ])('%j is refused', (lines, fault) => {

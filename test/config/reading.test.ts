@@ -155,7 +155,7 @@ describe('expect', () => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
-      `- muster.expect: is missing: the token in ${without}:2: muster.token does not say how many machines there are on the first day`,
+      `- muster.expect: is missing: the token in ${without}:2: muster.token does not say how many machines form the cluster`,
     ])
     const given = files.write('given.yaml', muster('expect: 4').replace(TOKEN, token))
     expect(read([given]).settings.expect).toBe(4)

@@ -82,7 +82,7 @@ it(
       const card = await interfaceOf(host)
       await serving.until(`is in the cluster: ${self?.name}, ${self?.role} ${self?.address}`)
       const said = serving.text.split('\n').filter((line) => line.startsWith(card))
-      expect(said[0]).toContain(`is asking for something to boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
+      expect(said[0]).toContain(`is requesting a network boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
       expect(said.at(-1)).toContain(`is in the cluster: ${self?.name}`)
     }
     expect(serving.text).toContain('lab is a cluster of 3 machines')

@@ -138,7 +138,10 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
       ? error('unknown key', suggestion(key.split('.'), known, 'muster'))
       : error('unknown key', `muster.${above} is a single value: set it as a whole`)
   if (FIXED_KEYS.includes(key))
-    return error('cannot change after founding', 'create a new cluster with the other value, and move to it')
+    return error(
+      'cannot change after the cluster has formed',
+      'create a new cluster with the other value, and move to it',
+    )
   if (distribution === 'etcd' && key.startsWith('distribution.download'))
     return { ...error('', ''), ...localKeyError(key) }
   if (isClusterKey(key)) return null
@@ -153,9 +156,9 @@ function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   if (first.startsWith('token'))
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
   if (['expect', 'founders', 'settle'].includes(first))
-    return { message: 'had an effect only when the cluster was founded', hint: 'nothing needs to be done' }
+    return { message: 'had an effect only when the cluster was formed', hint: 'nothing needs to be done' }
   if (key === 'distribution.bin')
-    return { message, hint: '`muster k3s upgrade FILE` installs another program on all machines' }
+    return { message, hint: '`muster k3s upgrade FILE` installs a different binary on all machines' }
   return {
     message,
     hint: 'set it in that machine’s own file, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',

@@ -155,7 +155,7 @@ export function distributionKeys() {
     agent: section(roleArguments),
     flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
     registry: trueOrFalse,
-    external_db: checked('the address of a datastore', externalDbError),
+    external_db: checked('the URL of a datastore', externalDbError),
     external_db_file: text('a path'),
     kubevip: section(kubevip),
     rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),

@@ -225,7 +225,7 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
     const called = name ?? (url === undefined ? undefined : fileNameOf(url))
     if (called === undefined) {
       const message = 'has neither url nor name'
-      errors.push({ ...muster.place(key), message, hint: 'write where the archive is, or its name' })
+      errors.push({ ...muster.place(key), message, hint: 'set the archive’s url or name' })
       return []
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
@@ -279,7 +279,7 @@ function readKubevip(
     errors.push({
       ...(given.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
       message: `is in ${vpnCidr}, the range of the mesh`,
-      hint: 'use a free address on the network through which people reach the servers',
+      hint: 'use a free address on the network through which clients reach the servers',
     })
   }
   const { mode, version, image } = DISTRIBUTION_DEFAULTS.kubevip

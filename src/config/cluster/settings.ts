@@ -42,7 +42,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     const isOwn = values.max_nodes !== undefined
     errors.push({
       ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
-      message: `leaves room for ${maxNodes} nodes, but ${expect} are expected on the first day`,
+      message: `leaves room for ${maxNodes} nodes, but ${expect} are expected initially`,
       hint: isOwn ? 'raise it' : 'use a larger range',
     })
   }
@@ -50,8 +50,8 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     warnings.push({
       code: 'config.servers',
       severity: 'warning',
-      message: `${servers} servers are configured, but only ${expect} machines are expected on the first day: there will be fewer servers`,
-      hint: 'the servers are chosen from the machines of the first day: set a smaller number, or auto',
+      message: `${servers} servers are configured, but only ${expect} machines are expected initially: there will be fewer servers`,
+      hint: 'the servers are chosen from the initial machines: set a smaller number, or auto',
     })
   }
   checkFounders(inputs, expect)
@@ -130,8 +130,8 @@ function withoutOldVariables(
   for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
-      message: `has ${name}, which is muster’s own`,
-      hint: 'take it out: muster.failover_after sets the failover, and etcd’s heartbeat follows the latency by itself',
+      message: `has ${name}, which is reserved for muster`,
+      hint: 'remove it: muster.failover_after configures failover, and etcd’s heartbeat adapts to the latency automatically',
     })
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
   return written
@@ -228,7 +228,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
       errors.push({
         ...NOWHERE,
         key: 'muster.expect',
-        message: `is missing: the token in ${locationText(text.place)} does not say how many machines there are on the first day`,
+        message: `is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
         hint: 'set it, the same on every machine, or use a token from `muster token new`, which contains it',
       })
     }
@@ -236,7 +236,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
   }
   const isMasters = fromKairos.isFrom === 'master_nodes'
   const place: ConfigLocation = kairos.place(isMasters ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes')
-  const meaning = `"${fromKairos.count} machines on the first day"; further machines join as agents`
+  const meaning = `"${fromKairos.count} initial machines"; further machines join as agents`
   const explanation = {
     minimum_nodes: 'is read as',
     master_nodes: 'together with the first server, it is read as',
@@ -269,7 +269,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `names ${new Set(founders).size}, but ${quorum} are needed to found a cluster of ${expect}`,
-    hint: 'name more of the machines of the first day, or leave it out',
+    message: `names ${new Set(founders).size}, but ${quorum} are needed to form a cluster of ${expect}`,
+    hint: 'list more of the initial machines, or remove this key',
   })
 }

@@ -50,7 +50,7 @@ export function readSharedAddress(
   const address = values.address ?? fromKairos
   if (address === null) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
-  const hint = 'use a free address on the network through which people reach the servers'
+  const hint = 'use a free address on the network through which clients reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr))
     errors.push({ ...place, message: `is in ${cluster.vpnCidr}, the range of the mesh`, hint })
   const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))

@@ -26,7 +26,7 @@ export function takeSecretFiles(
     if (isAbsolute(file) && at.at(-1) === 'ca_file') continue
     if (isAbsolute(file) || FORBIDDEN_PATH.test(normalize(file))) {
       const message = isAbsolute(file)
-        ? 'names a file of the system, which is not encrypted'
+        ? 'names a file in the OS image, which is not encrypted'
         : 'cannot have this name in /oem'
       errors.push({
         ...place,

@@ -51,7 +51,7 @@ const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
   files: ['the path of a folder', 'files: files'],
   arch: [SYSTEM_ARCHITECTURES.join(' or '), 'arch: arm64'],
   virtual: ['true or false', 'virtual: true'],
-  mirror: ['the http or https address of a mirror of Debian', `mirror: ${DEBIAN}`],
+  mirror: ['the http or https URL of a Debian mirror', `mirror: ${DEBIAN}`],
 }
 
 /** @throws ConfigError */
@@ -99,8 +99,9 @@ function folderErrors(folder: string, cloudConfig: string, document: ConfigDocum
     return [{ ...place, message: `${folder} is not a folder`, hint }]
   }
   if (!relative(folder, cloudConfig).startsWith('../')) {
-    const message = 'has this file in it, whose token would get into the system and into every upgrade'
-    return [{ ...place, message, hint: 'name a folder of its own, such as `files`' }]
+    const message =
+      'contains this cloud-config, whose token would be copied into the OS image and every upgrade'
+    return [{ ...place, message, hint: 'use a separate folder, such as `files`' }]
   }
   return MOUNT_POINTS.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
     ...place,

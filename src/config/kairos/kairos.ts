@@ -218,7 +218,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       }
       warn(
         'config.role',
-        `role ${value} is only a preference here (${draft.serverPreference}): the founders agree on the roles`,
+        `role ${value} is only a preference here (${draft.serverPreference}): the initial machines agree on the roles`,
         'write muster.server_preference instead, or leave both out',
       )
     },
@@ -281,8 +281,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   {
     key: 'p2p.auto.ha.external_db',
     becomes: 'distribution.external_db',
-    fault: (value) =>
-      typeof value === 'string' ? externalDbError(value) : 'must be the address of a datastore',
+    fault: (value) => (typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore'),
     take: (value, draft) => {
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },

@@ -44,14 +44,14 @@ export const backupKeys = () => ({
   }),
   keep: whole(1, 100),
   folder: absolutePath,
-  s3: checked('an address', addressError),
+  s3: checked('a URL', addressError),
   s3_region: text('the name of a region'),
   s3_credentials_file: text('the name of a file'),
 })
 
 function addressError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value))
-    return 'is not the address of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
+    return 'is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
   const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
   return isLinkLocal
@@ -95,7 +95,7 @@ export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig 
     addError(
       s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
       'has no effect without s3',
-      'set s3 too: the address of the bucket',
+      'set s3 too: the URL of the bucket',
     )
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
@@ -134,7 +134,7 @@ function keysWarnings(file: string): HostProblem[] {
       code: 'config.backup-keys',
       severity: 'warning',
       message: warning,
-      hint: 'give muster a file (0600) of its own, with aws_access_key_id = … and aws_secret_access_key = …',
+      hint: 'create a separate file (0600) for muster, with aws_access_key_id = … and aws_secret_access_key = …',
     })
   return warnings
 }

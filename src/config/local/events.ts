@@ -24,7 +24,7 @@ const KEY_BYTES_MAX = 4_096
 const KEY_MIN = 16
 
 export const eventKeys = () => ({
-  webhook: checked('an http or https address', webhookError),
+  webhook: checked('an http or https URL', webhookError),
   key_file: text('a path'),
   format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
 })
@@ -32,7 +32,7 @@ export const eventKeys = () => ({
 function webhookError(value: string): string | null {
   const url = URL.canParse(value) ? new URL(value) : null
   if (url === null || !['http:', 'https:'].includes(url.protocol) || value.length > URL_MAX)
-    return 'must be an address that begins with https:// or http://'
+    return 'must be a URL that begins with https:// or http://'
   return url.username === '' && url.password === ''
     ? null
     : 'must not contain a user name or password: events are signed with the key in key_file'
@@ -50,7 +50,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
   if (webhook === undefined) {
     const there = named === undefined ? 'format' : 'key_file'
     if ((named ?? given) === undefined) return null
-    const hint = 'set webhook to the address that gets the events'
+    const hint = 'set webhook to the URL that receives the events'
     errors.push({ ...muster.place(`events.${there}`), message: 'needs webhook too', hint })
     return null
   }
@@ -64,7 +64,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
     errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
-      hint: 'with the key the receiver checks that an event comes from here; `openssl rand -hex 32` makes one. For a phone or a chat, set format to ntfy or slack instead',
+      hint: 'the receiver uses the key to verify events; `openssl rand -hex 32` generates a key. For a phone or a chat, set format to ntfy or slack instead',
     })
     return null
   }
@@ -93,7 +93,13 @@ function readKey(named: string, { muster, errors, warnings }: Inputs): Secret<st
       key === null
         ? 'has several lines, but must contain only the key'
         : `does not contain a key of at least ${KEY_MIN} characters`
-    errors.push({ file, line: null, key: null, message, hint: '`openssl rand -hex 32` makes a good one' })
+    errors.push({
+      file,
+      line: null,
+      key: null,
+      message,
+      hint: '`openssl rand -hex 32` generates a suitable key',
+    })
     return null
   }
   if (source.isPublic) {

@@ -36,7 +36,7 @@ export function readExternalDb({
     const there = locationText(muster.place('distribution.external_db'))
     errors.push({
       ...place,
-      message: `names a file, but an address is also set in ${there}`,
+      message: `names a file, but a URL is also set in ${there}`,
       hint: 'keep one of the two',
     })
     return null
@@ -57,7 +57,7 @@ function readFrom(
   if (source === null) return null
   const [line = ''] = withoutComments(source.text).split('\n')
   const text = bareValue(line)
-  const message = text === '' ? 'does not contain the address of a datastore' : externalDbError(text)
+  const message = text === '' ? 'does not contain the URL of a datastore' : externalDbError(text)
   if (message !== null) {
     const hint = 'write it as for k3s’ flag --datastore-endpoint'
     errors.push({ file, line: null, key: null, message, hint })

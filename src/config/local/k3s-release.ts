@@ -20,8 +20,8 @@ function readMirror(text: string, errors: ConfigIssue[]): string | null {
   errors.push({
     ...NOWHERE,
     key: 'MUSTER_K3S_MIRROR',
-    message: 'must be an http or https address without a query, or off',
-    hint: `write the address that takes the place of ${OFFICIAL_K3S.address}`,
+    message: 'must be an http or https URL without a query, or off',
+    hint: `write the URL of a mirror of ${OFFICIAL_K3S.address}`,
   })
   return null
 }

@@ -58,10 +58,10 @@ const filesSchema = z.object({
 export function exposureOf(keys: unknown): string | null {
   const secret = filesSchema.parse(keys).write_files.find(({ permissions }) => isPrivateMode(permissions))
   if (secret === undefined) return null
-  return `${secret.path} of \`write_files\` is private, and would lie beside the system, which is not encrypted`
+  return `${secret.path} of \`write_files\` is private, and would be stored with the OS image, which is not encrypted`
 }
 
-export const EXPOSURE_HINT = 'take it out and build again, or leave out --with-config'
+export const EXPOSURE_HINT = 'remove the file and build again, or leave out --with-config'
 
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 

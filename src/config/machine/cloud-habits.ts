@@ -1,11 +1,11 @@
 /** Detects common cloud-config keys and commands that fail on a read-only OS which reruns cloud-init at each boot. */
 import type { Refuse } from './values.ts'
 
-const PACKAGES_HINT = 'each build takes that day’s packages'
-const RESIZE_HINT = 'the last partition grows by itself'
+const PACKAGES_HINT = 'each build installs the latest packages'
+const RESIZE_HINT = 'the data partition grows automatically'
 const NO_DEFAULT = 'there is no default account: write one into `users:`, with its `passwd` or keys'
 const FORMAT_HINT = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
-export const NO_IMPORTS = 'machines fetch no keys: copy them into `ssh_authorized_keys`'
+export const NO_IMPORTS = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
 
 /** Keys that are ignored with a warning, each with the reason. */
 export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
@@ -30,7 +30,7 @@ export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
   ['fs_setup', FORMAT_HINT],
   ['mounts', 'the root is read-only: make a folder below /srv in `bootcmd`, and mount it there'],
   ['stages', 'it is for Kairos: write `users:`, `write_files:` and `runcmd:` at the top level'],
-  ['power_state', 'take it out: it would end every boot'],
+  ['power_state', 'remove it: the machine would shut down or reboot at every boot'],
   ['autoinstall', 'it is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
 ])
 
@@ -48,11 +48,11 @@ export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): v
     for (const [index, command] of (config[key] ?? []).entries()) {
       const line = [command].flat().join(' ').trim()
       if (SHUTDOWN_COMMAND.test(line))
-        refuse([key, index], 'runs at every boot, so the machine would never stay up', 'take it out')
+        refuse([key, index], 'runs at every boot, so the machine would never stay up', 'remove it')
       else if (APT_COMMAND.test(line))
         warn([key, index], 'cannot install into the read-only system', 'name the packages in `packages:`')
       else if (STARTS_KUBERNETES.test(line))
-        warn([key, index], 'would start another cluster at every boot', 'take it out: muster runs Kubernetes')
+        warn([key, index], 'would start another cluster at every boot', 'remove it: muster runs Kubernetes')
     }
   }
 }

@@ -7,8 +7,8 @@ const SERVERS_MAX = 8
 /** A Tang URL. HTTPS is rejected, because the CAs from `ca_certs` are not available while the disk is locked. */
 const url = textThat(
   (given) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
-  'is not the address of a tang server',
-  'write it such as http://192.168.1.1:9090; tang needs no https',
+  'is not the URL of a tang server',
+  'write it like http://192.168.1.1:9090; tang needs no https',
 ).transform((given) => given.replace(/\/+$/, ''))
 
 const thumbprint = matching(

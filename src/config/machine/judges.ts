@@ -24,7 +24,7 @@ const answerSchema = z.object({
 })
 
 const NETPLAN = 'netplan.readthedocs.io describes its keys'
-const CLOUD_INIT = 'correct it or take it out; docs.cloud-init.io describes its keys'
+const CLOUD_INIT = 'correct or remove it; docs.cloud-init.io describes its keys'
 const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
 
 /** Runs the validators in an in-memory overlay, which needs root. @param root the image's root directory */

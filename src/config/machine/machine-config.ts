@@ -33,7 +33,7 @@ import {
 const sshKey = matching(
   /^[^\n]*\b(ssh|ecdsa|sk)-\S+ AAAA[A-Za-z0-9+/]{40,}={0,2}( [^\n]*)?\n?$/,
   'is not a public SSH key',
-  'copy the whole line of a file such as ~/.ssh/id_ed25519.pub; machines fetch no keys from GitHub',
+  'copy the whole line of a file such as ~/.ssh/id_ed25519.pub; machines do not download keys from GitHub',
 )
 
 const oneOrMore = <Item extends z.ZodType>(item: Item) =>
@@ -58,7 +58,7 @@ const account = mapOf({
   lock_passwd: flag.optional(),
   ssh_authorized_keys: oneOrMore(sshKey).optional(),
   ssh_import_id: oneOrMore(
-    textThat((given) => given === 'None', 'would let nobody in', NO_IMPORTS),
+    textThat((given) => given === 'None', 'is not supported, so nobody could log in', NO_IMPORTS),
   ).optional(),
 })
 
@@ -81,14 +81,18 @@ const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 const hostName = matching(
   /^[a-z0-9]([a-z0-9-]{0,56}[a-z0-9])?$/,
   'cannot be the name of a machine',
-  'use at most 58 small letters, digits and dashes, and no dots',
+  'use at most 58 lower-case letters, digits and dashes, and no dots',
 )
 const commonName = text.transform((given) => given.replace(KAIROS_SUFFIX, '')).pipe(hostName)
 const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
   const all = Object.entries(names)
   for (const [index, [mac, name]] of all.entries())
     if (all.findIndex(([, other]) => other === name) < index)
-      refusing(context)([mac], 'has the same name as another card', 'name one card of each machine')
+      refusing(context)(
+        [mac],
+        'has the same name as another MAC address',
+        'list only one MAC address for each machine',
+      )
 })
 
 /** The writable directories. config/debian/initramfs-tools/scripts/slots mounts everything else read-only. */
@@ -97,13 +101,13 @@ const WRITABLE = ['/etc', '/home', '/oem', '/opt', '/root', '/run', '/srv', '/tm
 const writtenFile = mapOf({
   path: textThat(
     (given) => WRITABLE.some((directory) => posix.normalize(given).startsWith(`${directory}/`)),
-    'is not where a machine can write',
+    'is not in a writable directory',
     `write an absolute path below ${WRITABLE.join(', ')}; or build the file into the system`,
   ),
   content: z.union([text, z.instanceof(Uint8Array)], 'must be text: begin it with `content: |`').nullish(),
   encoding: text.optional(),
   owner: text.optional(),
-  permissions: matching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it such as "0644"').optional(),
+  permissions: matching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it like "0644"').optional(),
   append: flag.optional(),
   defer: flag.optional(),
 }).superRefine(({ content, permissions }, context) => {
@@ -208,8 +212,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const warnIgnored = (path: readonly PropertyKey[], why: string) =>
     into(warnings)(path, 'has no effect in muster’s image', why)
   for (const [key, why] of NEEDLESS_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
-  for (const key of unread)
-    warnIgnored([key], 'what you need of it can go into `packages`, `write_files` and `runcmd`')
+  for (const key of unread) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
   const defaultIndex = [written.users].flat().indexOf('default')
   if (defaultIndex !== -1)
     warnIgnored(
@@ -217,7 +220,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
       'there is no default account; `ssh_authorized_keys` at the top level are root’s',
     )
   if (config.chpasswd?.expire === true)
-    warnIgnored(['chpasswd', 'expire'], 'a password that somebody changes lasts only for one boot')
+    warnIgnored(['chpasswd', 'expire'], 'a changed password lasts only until the next reboot')
   if (flag.safeParse(document.texts('disable_root', [])).data === true && config.ssh_authorized_keys?.length)
     into(errors)(
       ['disable_root'],

@@ -25,8 +25,8 @@ const rangeIn = (given: unknown): string =>
   typeof given === 'string' ? given : (Object.keys(given ?? {})[0] ?? '')
 
 const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
-  message: 'is not an address with the length of its network',
-  params: { hint: 'write it such as 192.0.2.11/24' },
+  message: 'is not an IP address with a prefix length',
+  params: { hint: 'write it like 192.0.2.11/24' },
   abort: true,
 })
 
@@ -153,14 +153,15 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
     if (same !== undefined)
       refuse(
         [section, name, 'match', 'macaddress'],
-        `is also the card of ${same.name}`,
-        'name each card in one entry',
+        `is also the MAC address of ${same.name}`,
+        'use each MAC address in only one entry',
       )
     for (const [place, each] of lower.entries()) {
       if (each !== name && names.includes(each)) continue
       const path = settings.link === undefined ? ['interfaces', place] : ['link']
       const others = names.filter((other) => other !== name).join(', ')
-      const hint = others === '' ? 'add an entry for the card below `ethernets:`' : `name one of ${others}`
+      const hint =
+        others === '' ? 'add an entry for the interface under `ethernets:`' : `name one of ${others}`
       refuse([section, name, ...path], 'is not the name of another entry', hint)
     }
   }
@@ -184,7 +185,7 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
     if (gateway === undefined || gateway === '0.0.0.0' || isIP(gateway) !== 4) return
     if (ranges.some((range) => ipaddr.IPv4.parse(gateway).match(range))) return
     const hint = 'correct the gateway or `addresses`; if both are right, give the route `on-link: true`'
-    refuse([section, name, ...path], 'is in none of the networks of this entry’s addresses', hint)
+    refuse([section, name, ...path], 'is outside the subnets of this entry’s addresses', hint)
   }
   check(gateway4, 'gateway4')
   for (const [index, each] of routes.entries())
@@ -208,9 +209,10 @@ export function checkAddresses(network: Network, shared: string | null, refuse: 
         refuse(
           path,
           'would be the address of every machine',
-          'give each machine an entry of its own, and name its card there: `match: {macaddress: …}`',
+          'give each machine its own entry, and select it by MAC address: `match: {macaddress: …}`',
         )
-      else if (holder !== undefined) refuse(path, `is also the address of ${holder}`, 'choose a free one')
+      else if (holder !== undefined)
+        refuse(path, `is also the address of ${holder}`, 'choose an unused address')
       holders.set(address, name)
     }
   }

@@ -39,7 +39,7 @@ export const between = (least: number, most: number) =>
 
 export const interfaceAddress = matching(
   /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i,
-  'is not the address of a network card',
+  'is not a MAC address',
   'write six pairs with colons, such as "52:54:00:12:34:56": `muster image serve` and the machine’s screen show it',
 ).transform((given) => given.toLowerCase())
 

@@ -53,7 +53,7 @@ function readDocument(text: string, firstLine: number): YamlDocument {
     const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
-    const message = `cannot be read from line ${firstLine} on: it is nested too deeply, merges with << what is no map, or uses a YAML anchor more than ${ALIASES_MAX} times`
+    const message = `cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
     return { fault: { message, hint: 'write the values out in full' } }
   }
 }
@@ -90,8 +90,8 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       if (node.anchor !== undefined) anchors.add(node.anchor)
       if (place === 'key' && isCollection(node))
         errors.push({
-          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is no text`,
-          hint: 'fill in the template first; if the braces are meant, put the value in quotes',
+          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is not a string`,
+          hint: 'fill in the template first; if the braces are intended, put the value in quotes',
         })
       if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return
       const truth = FALSE_OR_TRUE.exec(node.source ?? '')

@@ -11,7 +11,7 @@ import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-mani
 export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknown, string | null, undefined> {
   const errorMessage = (): string => {
     const reading = readManifest(bytes, 'it')
-    return reading.kind === 'fault' ? reading.message : 'it is no manifest'
+    return reading.kind === 'fault' ? reading.message : 'it is not a manifest'
   }
   const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeText(bytes).text
   if (text === null) return errorMessage()

@@ -14,7 +14,7 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   if (name === '')
     warnings.push({
       message: `has ${called} without a name: Kubernetes will refuse it`,
-      hint: 'give it a text as metadata.name',
+      hint: 'set metadata.name to a string',
     })
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
     warnings.push({
@@ -32,7 +32,7 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
   if (noText !== undefined)
     warnings.push({
-      message: `has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes takes only a text there`,
+      message: `has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes requires a string there`,
       hint: 'put the value in quotes',
     })
   const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]

@@ -91,7 +91,7 @@ export function objectOf(value: unknown): ManifestObject | null {
 
 const noObject = (number: number, line: number): ManifestIssue => ({
   message: `lacks apiVersion or kind in document ${number}, from line ${line} on`,
-  hint: 'a manifest holds Kubernetes’ objects, as for `kubectl apply -f`; a compose file or Helm’s values are none',
+  hint: 'a manifest holds Kubernetes’ objects, as for `kubectl apply -f`; compose files and Helm values are not manifests',
 })
 
 /** Detects a kustomize file. A Flux Kustomization does not match, because it belongs to another API group. */
@@ -103,7 +103,7 @@ function isKustomization(value: unknown): boolean {
 
 const KUSTOMIZATION: ManifestIssue = {
   message: 'is a file for kustomize, which k3s and k0s do not run',
-  hint: 'make a manifest of it: `kubectl kustomize DIRECTORY > app.yaml`',
+  hint: 'render it first: `kubectl kustomize DIRECTORY > app.yaml`',
 }
 
 /** Detects web pages, archives and Helm templates. Use only on invalid files: valid manifests may contain `{{`. */
@@ -113,8 +113,8 @@ function wrongFileType(text: string): ManifestIssue | null {
   if (why !== null) return { message: 'is not a manifest', hint: why }
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null
   return {
-    message: 'is a template of Helm, not a manifest',
-    hint: 'make a manifest of it: `helm template NAME CHART > app.yaml`',
+    message: 'is a Helm template, not a manifest',
+    hint: 'render it first: `helm template NAME CHART > app.yaml`',
   }
 }
 
@@ -130,6 +130,6 @@ function pasteError(text: string): ManifestIssue | null {
   if (space < 0) return null
   return {
     message: `has a no-break space or another unusual space at line ${lineAt(space)}`,
-    hint: 'YAML needs plain spaces: type them anew, or download the file instead of copying it from a page',
+    hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a page',
   }
 }

@@ -20,7 +20,7 @@ export const TOKEN_HINT =
 const HINTS: Readonly<Record<string, string>> = {
   token: TOKEN_HINT,
   admission:
-    'open admits every machine that has the token; with approve, a person admits each one with `muster node approve`',
+    'open admits every machine that has the token; with approve, an operator admits each one with `muster node approve`',
   address: 'use an address that no machine has, outside the DHCP server’s range',
   operators: 'copy each key as a whole from `muster operator new`; write a reader’s key as reader:12D3KooW…',
   role: 'muster chooses the servers; with `server_preference: prefer` this machine becomes one if possible',
@@ -38,7 +38,7 @@ const HINTS: Readonly<Record<string, string>> = {
   'discovery.rendezvous':
     'write /ip4/IP/tcp/PORT/p2p/ID, or /dnsaddr/NAME/p2p/ID; if a machine has several addresses, use the one with /tcp/',
   listen: 'write IP or IP:PORT, such as 0.0.0.0; IPv6 in quotes, such as "::"',
-  founders: 'leave it out to let every machine with the token take part in the founding',
+  founders: 'leave it out to let every machine with the token take part in forming the cluster',
 }
 
 export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[]): MusterBlock | null {

@@ -172,7 +172,7 @@ function makeKeys() {
     os: section(os),
     founders: z
       .array(checked('a node ID', founderError).transform(nodeId), wants('a list of node IDs'))
-      .min(1, 'is empty, so no machine could found the cluster')
+      .min(1, 'is empty, so no machine could form the cluster')
       .max(512, 'has more than 512 items'),
     role: oneOf(['auto', 'agent'], 'auto or agent'),
     server_preference: oneOf(['prefer', 'neutral', 'avoid'], 'prefer, neutral or avoid'),

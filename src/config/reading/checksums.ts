@@ -34,7 +34,7 @@ function errorOf(value: string): string | null {
   const [, digits] = WRONG_LENGTH_HASH.exec(value) ?? []
   if (digits !== undefined) return `has ${digits.length} digits, but a SHA-256 hash has 64: copy it again`
   return /^[a-z][a-z0-9+.-]*:\/\//i.test(value)
-    ? 'must be the hash itself, or a file on this machine, not an address'
+    ? 'must be the hash itself, or a file on this machine, not a URL'
     : null
 }
 

@@ -13,14 +13,11 @@ const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.y
 export function otherForm(text: string): Cause | null {
   if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
     return [
-      'is a MIME message of several parts, which muster does not take apart',
+      'is a multipart MIME message, which muster cannot read',
       `name a file with only the part that begins with #cloud-config, or ${OWN_FILE}`,
     ]
   if (isTemplate(text) || /^\s*\{%/m.test(text))
-    return [
-      'is a Jinja template, which muster does not fill in',
-      `name the file that results, or ${OWN_FILE}`,
-    ]
+    return ['is a Jinja template, which muster does not fill in', `specify the rendered file, or ${OWN_FILE}`]
   return null
 }
 
@@ -48,7 +45,8 @@ export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   if (key === undefined) return null
   return {
     ...document.place([key]),
-    message: 'has a file for muster, which is read only once a machine has written it, and not here',
-    hint: 'save its content as a file of its own, and name that one; or move the `muster:` block to the top level',
+    message:
+      'embeds a muster configuration, which muster can read only after a machine has written it to disk',
+    hint: 'save the embedded content as a separate file, and specify that file; or move the `muster:` block to the top level',
   }
 }

@@ -76,8 +76,9 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
   for await (const head of piecesOf(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
-    if (form === 'text') throw fileError(`${name} is a text, not an operating system`, SUPPORTED_FORMATS_HINT)
-    throw fileError(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
+    if (form === 'text')
+      throw fileError(`${name} is a text file, not an operating system`, SUPPORTED_FORMATS_HINT)
+    throw fileError(`${name} is a compressed disk image, or is compressed twice`, 'unpack it first')
   }
   throw fileError(`${name} is empty`, SUPPORTED_FORMATS_HINT)
 }

@@ -115,8 +115,8 @@ export function needDiskTools(
   if (!Object.hasOwn(ARCHITECTURES, arch))
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
-      `muster makes no disks for ${arch}`,
-      'take a system for x86-64 or arm64',
+      `muster cannot build disk images for ${arch}`,
+      'use a system for x86-64 or arm64',
     )
   needTools([], more, lacks)
 }
@@ -152,7 +152,7 @@ async function prepared(
   const { registries, env, signal, arch } = options
   const wanted = { source, digest: null, signature: null, version: null }
   const ensure = (): never => {
-    throw new Error('a disk is made of containers and of files that are here')
+    throw new Error('a disk image can be built only from a container image or a local file')
   }
   return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure, arch })
 }
@@ -162,7 +162,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
-      'give it more, because later systems tend to be larger; or leave --slot out',
+      'increase --slot, because later systems tend to be larger; or leave --slot out',
     )
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)

@@ -7,7 +7,7 @@ import { DiskError } from './errors.ts'
 
 /** The hint for an unusable output directory. USB sticks often use FAT, which lacks owners, links and large files. */
 export const ANOTHER_PLACE =
-  'name another place with --output: an existing directory with enough free space, on a Linux file system such as ext4'
+  'choose another location with --output: an existing directory with enough free space, on a Linux file system such as ext4'
 
 /** Throws if the output path exists, unless it is a regular file that holds an earlier disk image. */
 export async function refuseAllButDisk(output: string): Promise<void> {

@@ -91,8 +91,8 @@ export async function writeBootFiles(
   { image, card, url, wipe, mark }: BootPlace,
 ): Promise<void> {
   const media = `(tftp,${card.address})`
-  await writeFile(join(tftp, 'machines.cfg'), '# Machines that boot what they have.\n')
-  await writeFile(join(tftp, 'processor.cfg'), '# Asked for by machines with another processor.\n')
+  await writeFile(join(tftp, 'machines.cfg'), '# Machines that skip the installer.\n')
+  await writeFile(join(tftp, 'processor.cfg'), '# Requested by machines with an unsupported CPU.\n')
   const config = [
     `set media="${media}"`,
     `set image=${image.state}`,

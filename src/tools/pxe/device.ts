@@ -17,12 +17,12 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
       ? new DiskError(
           'MUSTER_E_DISK_FILE',
           `${path} is in use on this computer`,
-          `check \`lsblk ${path}\`, and unmount it if it is the stick`,
+          `check \`lsblk ${path}\`, and unmount it if it is the USB stick`,
         )
       : new DiskError(
           'MUSTER_E_DISK_FILE',
           `${path} cannot be written: ${errorCode(error)}`,
-          'run the command with `sudo`; or name a file, and write that to the stick',
+          'run the command with `sudo`; or name a file, and write that file to the USB stick',
         )
   })
   try {
@@ -31,7 +31,7 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
       throw new DiskError(
         'MUSTER_E_DISK_SPACE',
         `${path} has ${Math.floor(size / MIB)} MiB, and the stick needs ${Math.ceil(bytes / MIB)}`,
-        'use a larger stick',
+        'use a larger USB stick',
       )
     if (!mayOverwrite && !(await isBlank(device, size)))
       throw new DiskError(

@@ -49,7 +49,7 @@ export async function startImageServer(options: Options): Promise<ImageServer> {
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
       `cannot listen at ${address}:${PORT}: ${errorCode(error)}`,
-      `\`ss -ltnp sport = ${PORT}\` shows which program does; perhaps another \`muster image serve\` is running`,
+      `\`ss -ltnp sport = ${PORT}\` shows which program uses the port; perhaps another \`muster image serve\` is running`,
     )
   })
   return {
@@ -100,7 +100,7 @@ async function textOf(request: IncomingMessage): Promise<string> {
   let text = ''
   for await (const bytes of request) {
     text += String(bytes)
-    if (text.length > REPORT_BYTES_MAX) throw new Error('nobody reports so much')
+    if (text.length > REPORT_BYTES_MAX) throw new Error('the report is too large')
   }
   return text
 }

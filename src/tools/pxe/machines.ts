@@ -63,12 +63,12 @@ const MACHINES_MAX = 4_096
 /** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
 const DOWNLOAD_TIMEOUT_MS = 45_000
 const NO_DOWNLOAD_TEXT =
-  'asked, and loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
+  'sent a PXE request, but loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
 /** How long to wait for the installer's first report. Hardware needs under a minute, but emulators are slower. */
 const INSTALLER_TIMEOUT_MS = 300_000
 const NO_REPORT_TEXT =
-  'got the installer, and has been silent since. Look at its screen, or use `muster image stick`, which needs no network'
-const BOOT_PROGRAM = 'is loading the boot program'
+  'loaded the installer, but has not reported since. Look at its screen, or use `muster image stick`, which needs no network'
+const BOOT_PROGRAM = 'is loading the boot loader'
 /** shim downloads the signed GRUB, so this step proves that the firmware has started shim. */
 const SIGNED_GRUB = 'is loading the signed GRUB'
 const STEPS: Readonly<Record<string, string>> = {
@@ -85,24 +85,24 @@ const STEPS: Readonly<Record<string, string>> = {
 const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   [
     STEPS['bios.0'],
-    'loaded the boot program, which then asked for nothing. Let the machine boot with UEFI, or use `muster image stick`',
+    'loaded the boot loader, which then requested no files. Let the machine boot with UEFI, or use `muster image stick`',
   ],
   [
     STEPS['uefi.efi'],
-    'loaded the boot program, and did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/secure-boot.md)',
+    'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/secure-boot.md)',
   ],
   [
     STEPS['unsigned.efi'],
-    'loaded the boot program, and did not start it. That program is not signed: switch Secure Boot off in the machine’s firmware',
+    'loaded the boot loader, but did not start it. That program is not signed: switch Secure Boot off in the machine’s firmware',
   ],
   [
     SIGNED_GRUB,
-    'loaded the signed GRUB, which then asked this computer for nothing. It asks the DHCP server instead if that names a boot file of its own. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
+    'loaded the signed GRUB, which then requested no files from this computer. GRUB uses the DHCP server instead if that server offers its own boot file. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
   ],
 ])
 /** GRUB requests this file to report a 32-bit x86 CPU (config/installer/grub.cfg). */
 const OTHER_CPU = 'processor.cfg'
-const WRONG_HARDWARE_TEXT = 'is not the kind of machine that the system is for'
+const WRONG_HARDWARE_TEXT = 'has a CPU or firmware type that the image does not support'
 const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
 
 export class Machines {
@@ -127,7 +127,7 @@ export class Machines {
     if (kind === 'loaded') {
       if (what === LEAVING_FILE && machine.leaves === 'once') {
         machine.leaves = 'no'
-        this.#change(machine, 'loading', 'boots what it has', now)
+        this.#change(machine, 'loading', 'boots its existing system', now)
       }
       const text = STEPS[what ?? '']
       if (text !== undefined) this.#change(machine, 'loading', text, now)
@@ -138,7 +138,7 @@ export class Machines {
     machine.heardAt = now
     const isOurs = this.#kinds.includes(Number(what))
     const hardware = KINDS[what ?? ''] ?? `hardware of kind ${what}`
-    if (isOurs) this.#change(machine, 'asked', `is asking for something to boot (${hardware})`, now)
+    if (isOurs) this.#change(machine, 'asked', `is requesting a network boot (${hardware})`, now)
     else this.#change(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
   }
 

@@ -34,17 +34,17 @@ export function chooseInterface(name: string | null): BootInterface {
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
       `${name} has no IPv4 address here`,
-      `network cards with one: ${known}. On a switch of its own: \`ip address add 192.0.2.1/24 dev ${name}\``,
+      `interfaces with an IPv4 address: ${known}. On a separate switch: \`ip address add 192.0.2.1/24 dev ${name}\``,
     )
   if (all.length === 0)
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
-      'no network card of this computer has an IPv4 address',
-      'connect it to the machines by cable. On a switch of its own: `ip address add 192.0.2.1/24 dev CARD`',
+      'no network interface of this computer has an IPv4 address',
+      'connect it to the machines by cable. On a separate switch: `ip address add 192.0.2.1/24 dev INTERFACE`',
     )
   throw new ServeError(
     'MUSTER_E_SERVE_CARD',
-    `it is not clear which network card leads to the machines: ${known}`,
+    `it is not clear which network interface is connected to the machines: ${known}`,
     'name it with --interface',
   )
 }

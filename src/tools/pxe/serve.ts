@@ -130,7 +130,7 @@ function writeSkipList(tftp: string, machines: Machines): void {
     .filter(({ leaves }) => leaves !== 'no')
     .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
   const path = join(tftp, LEAVING_FILE)
-  writeFileSync(`${path}.new`, `# Machines that boot what they have.\n${lines.join('')}`)
+  writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
   // The dnsmasq user must be able to read the file, regardless of the umask.
   chmodSync(`${path}.new`, 0o644)
   renameSync(`${path}.new`, path)

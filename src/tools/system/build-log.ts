@@ -67,7 +67,7 @@ export class BuildLog {
     if (denied !== undefined)
       return [
         `a system cannot be built here: ${denied}`,
-        'a container must be privileged for this, and TMPDIR (else /var/tmp) must allow programs and devices',
+        'a container must be privileged for this, and TMPDIR (else /var/tmp) must not be mounted with noexec or nodev',
       ]
     const unsigned = first(/^.*(NO_PUBKEY|Missing key|is not signed).*/m)
     if (unsigned !== undefined)
@@ -79,7 +79,7 @@ export class BuildLog {
     if (unreached !== undefined)
       return [
         `Debian’s packages cannot be downloaded: ${unreached.slice(3).replace(/\/\/[^/\s]*@/g, '//')}`,
-        'check this computer’s clock and internet; name a proxy in http_proxy after the word sudo, or a mirror in image.mirror',
+        'check this computer’s clock and internet; set a proxy with `sudo http_proxy=URL …`, or a mirror in image.mirror',
       ]
     // Everything after mmdebstrap's first error is cleanup output.
     const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))

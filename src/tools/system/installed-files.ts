@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** What a package installs (scripts/build.ts). */
+/** Glob patterns for the files that a muster package installs, relative to its prefix (see scripts/build.ts). */
 export const INSTALLED = [
   'bin/{muster,agent-provider-muster}',
   'lib/muster/**',

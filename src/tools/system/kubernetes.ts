@@ -63,7 +63,8 @@ export async function kubernetesFor(
     if (url === null) throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', differs, `${hint}; ${own}`)
     onStep(`${differs}, so it is not used; ${own}`)
   }
-  if (url === null) throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no address for ${name}`, hint)
+  if (url === null)
+    throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no download URL for ${name}`, hint)
   onStep(`downloading ${name}`)
   const content = await startContent({
     directory: join(work, 'downloads'),
@@ -73,7 +74,7 @@ export async function kubernetesFor(
     count: () => undefined,
   })
   const failure = new AbortController()
-  const others = `or name a mirror in MUSTER_K3S_MIRROR or a proxy in HTTPS_PROXY, after the word sudo`
+  const others = `or set a mirror in MUSTER_K3S_MIRROR or a proxy in HTTPS_PROXY (pass the variable as an argument of sudo)`
   try {
     return await content.ensure(
       { sha256, size: null, url, name },

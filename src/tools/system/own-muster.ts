@@ -40,7 +40,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
   if (!existsSync(join(root, 'config/debian/install.sh')))
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
-      `this muster came without the steps that make a system: there is no config/debian in ${root}`,
+      `this installation of muster lacks the image build scripts: there is no config/debian in ${root}`,
       'install its Debian package or its tarball, and use that',
     )
   const script = join(root, 'scripts/bundle.ts')

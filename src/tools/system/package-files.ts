@@ -11,17 +11,17 @@ export interface PackageFile {
 }
 
 const LAUNCHER = `#!/bin/sh
-# Starts muster with the Node beside it, wherever this was unpacked and whatever links here.
+# Starts muster with its bundled Node.js, from any installation prefix and through any symlink.
 self=$(command -p readlink -f -- "$0")
 home=\${self%/bin/muster}/lib/muster
 node=$home/node
-# For a system with another C library, or without the tools that muster calls, the tarball brings them (carried.ts).
+# The tarball bundles a C library and the required tools, for systems that lack them.
 [ ! -e "$home/carried/choose" ] || . "$home/carried/choose"
 exec "$node" ${NODE_OPTIONS} "$home/muster.mjs" "$@"
 `
 
 const KAIROS_PROVIDER = `#!/bin/sh
-# What kairos-agent calls with an event, where it finds this in $PATH.
+# kairos-agent finds this plugin in $PATH, and calls it for each event.
 self=$(command -p readlink -f -- "$0")
 export MUSTER_LAUNCHER="\${self%/agent-provider-muster}/muster"
 exec "$MUSTER_LAUNCHER" kairos-provider "$@"

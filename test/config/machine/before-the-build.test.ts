@@ -39,9 +39,9 @@ describe('the machine’s part of a cloud-config', () => {
     ['users: [{groups: [admin]}]', 'users.0.name: is missing'],
     ['ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
     ['hostname: Shop.example', 'hostname: cannot be the name of a machine'],
-    ['hostname: {52-54-00-00-00-01: a}', 'hostname.52-54-00-00-00-01: is not the address of a network card'],
-    ['hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}', 'has the same name as another card'],
-    ['write_files: [{path: /etc/../usr/bin/x}]', 'is not where a machine can write'],
+    ['hostname: {52-54-00-00-00-01: a}', 'hostname.52-54-00-00-00-01: is not a MAC address'],
+    ['hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}', 'has the same name as another MAC address'],
+    ['write_files: [{path: /etc/../usr/bin/x}]', 'is not in a writable directory'],
     [
       `write_files: [{path: /etc/x, content: ${TOKEN}}]`,
       'has the token in a file that every account can read',
@@ -56,14 +56,14 @@ describe('the machine’s part of a cloud-config', () => {
     ['users:\n- default\n- {name: a, passwd: x}', '5: users.1.passwd: looks like a placeholder'],
     ['chpasswd: {list: "a:{CRYPT}$6$salt$hash"}', '3: chpasswd.list.0: looks like a placeholder'],
     ['password: open', 'there is no default account'],
-    ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines fetch no keys'],
+    ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
     [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
     ['network: {version: 1}', 'network.version: is cloud-init’s older format'],
-    [card('addresses: [192.0.2.11]'), 'is not an address with the length of its network'],
+    [card('addresses: [192.0.2.11]'), 'is not an IP address with a prefix length'],
     [card('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
     [card('routes: [{to: default}]'), 'routes.0: has no gateway'],
     [card('dhcp4: ja'), 'is neither true nor false'],
-    [card('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is in none of the networks'],
+    [card('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is outside the subnets'],
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
@@ -74,7 +74,11 @@ describe('the machine’s part of a cloud-config', () => {
   it.each([
     ['192.0.2.12/24', '192.0.2.11/24', 'is also the address of one'],
     ['192.0.2.12/24', '192.0.2.10/24', 'is also the address of the servers'],
-    ['{macaddress: "52:54:00:00:00:02"}', '{macaddress: "52:54:00:00:00:01"}', 'is also the card of one'],
+    [
+      '{macaddress: "52:54:00:00:00:02"}',
+      '{macaddress: "52:54:00:00:00:01"}',
+      'is also the MAC address of one',
+    ],
   ])('finds an entry that was copied and has, for %s, %s', (right, wrong, fault) => {
     expect(faults(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(fault)])
   })
