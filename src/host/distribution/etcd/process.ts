@@ -1,6 +1,5 @@
 /** Checks etcd's version, and finds its process in /proc. A PID file could be stale, or not yet written. */
-import { constants, existsSync } from 'node:fs'
-import { access } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
 import { runProgram } from '../../base/run-program.ts'
 import {
@@ -13,7 +12,7 @@ import {
   unusableEtcd,
 } from '../datastore-problems.ts'
 import { PATH } from '../kubernetes/paths.ts'
-import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
+import { isExecutable, ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
 import { commandLineOf, findProcess, identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
@@ -39,11 +38,7 @@ export async function etcdVersion(binary: string): Promise<string> {
 }
 
 export async function whyUnusable(binary: string, output: string): Promise<DatastoreError> {
-  const isExecutable = await access(binary, constants.X_OK).then(
-    () => true,
-    () => false,
-  )
-  if (!isExecutable) return notExecutable(binary)
+  if (!(await isExecutable(binary))) return notExecutable(binary)
   const program = await readProgramFormat(binary).catch(() => null)
   if (program?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
   const own = ownArchitecture()

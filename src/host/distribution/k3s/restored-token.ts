@@ -12,6 +12,7 @@ import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { writeDurably, writeDurablySync } from '../../base/files/durable-file.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
+import { readJsonFile } from '../kubernetes/managed-files.ts'
 import { tokenNotRotated, tooOldForBackup } from '../kubernetes/problems/kubernetes-problems.ts'
 import { readStarted } from '../kubernetes/start/last-start.ts'
 import { clearAddress, setInternalIp } from './node-address.ts'
@@ -37,12 +38,8 @@ const textOf = (former: RestoreNote): string => `${JSON.stringify(former)}\n`
 type WithEpoch = Pick<KubernetesOrder, 'epoch'>
 
 function readFormer(paths: K3sPaths, { epoch }: WithEpoch): RestoreNote | null {
-  try {
-    const former = formerSchema.parse(JSON.parse(readFileSync(pathIn(paths), 'utf8')))
-    return former.epoch === epoch ? former : null
-  } catch {
-    return null
-  }
+  const former = readJsonFile(pathIn(paths), formerSchema)
+  return former?.epoch === epoch ? former : null
 }
 
 export async function noteRestore(

@@ -1,15 +1,10 @@
 /** Checks the settings, address ranges and ports before k3s starts. */
-import { reservedFlag, reservedVariable } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { checkPortFree } from '../free-port.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
-import {
-  noAgentSecret,
-  noEndpoint,
-  rangesOverlap,
-  reservedArgument,
-} from '../kubernetes/problems/kubernetes-problems.ts'
+import { noAgentSecret, noEndpoint, rangesOverlap } from '../kubernetes/problems/kubernetes-problems.ts'
+import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { k3sCidrOverlap } from './cidrs.ts'
 import { checkDropIns } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
@@ -21,12 +16,7 @@ export async function checkOrder(
   endpoint: string | null,
 ): Promise<void> {
   const { role, settings, self, servers, agentSecret } = order
-  const { args, env } = settings[role]
-  const where = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'
-  const flag = reservedFlag('k3s', args)
-  if (flag !== null) throw reservedArgument('k3s', `--${flag.name}`, `${where}.args`)
-  const variable = reservedVariable('k3s', env)
-  if (variable !== null) throw reservedArgument('k3s', variable.name, `${where}.env`)
+  checkReservedSettings('k3s', order)
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
   if (role === 'server' && settings.external && endpoint === null) throw noEndpoint('k3s')

@@ -6,6 +6,7 @@ import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Taint } from '../../../core/kubernetes/tolerations.ts'
+import { jsonOrNull } from '../../base/files/json.ts'
 import { textLines } from '../../base/files/text-lines.ts'
 import { REQUEST_MS } from '../timing.ts'
 import { KubernetesApiError, nullOnStatus } from './api-error.ts'
@@ -176,11 +177,7 @@ async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
 }
 
 function refusalOf({ status, text }: HttpsResponse): string {
-  try {
-    return refusalSchema.parse(JSON.parse(text)).message.slice(0, 300)
-  } catch {
-    return `HTTP status ${status}`
-  }
+  return refusalSchema.safeParse(jsonOrNull(text)).data?.message.slice(0, 300) ?? `HTTP status ${status}`
 }
 
 const refusalSchema = z.object({ message: z.string() })

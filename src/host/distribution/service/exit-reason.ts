@@ -3,6 +3,7 @@
  * klog (`E1125 12:00:00.000000 …`), and plain text such as usage messages and panics.
  */
 import * as z from 'zod'
+import { jsonOrNull } from '../../base/files/json.ts'
 import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
 
 export type ExitCause =
@@ -124,8 +125,8 @@ function parseLine(line: string): Line | null {
     return { text: combined, isError: /^(error|fatal|panic)$/.test(level) }
   }
   if (text.startsWith('{')) {
-    const zap = parseZap(text)
-    if (zap === null) return null
+    const zap = zapSchema.safeParse(jsonOrNull(text)).data
+    if (zap === undefined) return null
     const combined = zap.error === undefined ? zap.msg : `${zap.msg}: ${zap.error}`
     return { text: combined, isError: /^(error|dpanic|panic|fatal)$/.test(zap.level) }
   }
@@ -134,14 +135,6 @@ function parseLine(line: string): Line | null {
   // Skip stack traces, and the usage text that follows an unknown flag.
   if (/^(goroutine |\S+\.go:\d+|--?\w|\S+\(.*\)$)/.test(text)) return null
   return { text, isError: /^(panic: |fatal error: |Incorrect Usage|error: |Error: )/.test(text) }
-}
-
-function parseZap(text: string): z.infer<typeof zapSchema> | null {
-  try {
-    return zapSchema.parse(JSON.parse(text))
-  } catch {
-    return null
-  }
 }
 
 function unquoted(text: string): string {

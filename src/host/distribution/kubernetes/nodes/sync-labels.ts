@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { jsonOrNull } from '../../../base/files/json.ts'
 import type { KubernetesApi, KubernetesNode } from '../api.ts'
 import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels.ts'
 
@@ -92,11 +93,7 @@ export async function setExternalIp(
 }
 
 function givenTo(node: KubernetesNode): z.infer<typeof givenSchema> {
-  try {
-    return givenSchema.parse(JSON.parse(node.annotations[GIVEN] ?? ''))
-  } catch {
-    return { labels: [], taints: [] }
-  }
+  return givenSchema.safeParse(jsonOrNull(node.annotations[GIVEN] ?? '')).data ?? { labels: [], taints: [] }
 }
 
 export function parseTaint(text: string): Taint | null {

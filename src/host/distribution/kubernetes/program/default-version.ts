@@ -2,19 +2,15 @@
  * Stores the k3s version that a machine without preinstalled k3s runs if the settings specify no version. Updating
  * muster does not change this default, and rolling back a k3s upgrade returns to it.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { makeDirectoryDurably, writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../managed-files.ts'
 
 const noteSchema = z.object({ version: z.literal(1), k3s: z.string().max(128) })
 
 export function readDefaultVersion(state: string): string | null {
-  try {
-    return noteSchema.parse(JSON.parse(readFileSync(pathIn(state), 'utf8'))).k3s
-  } catch {
-    return null
-  }
+  return readJsonFile(pathIn(state), noteSchema)?.k3s ?? null
 }
 
 export async function writeDefaultVersion(state: string, k3s: string): Promise<void> {

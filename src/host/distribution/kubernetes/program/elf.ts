@@ -1,5 +1,5 @@
-/** Reads a program's architecture from its first bytes (elf(5)). */
-import { open } from 'node:fs/promises'
+/** Checks that a program is executable, and reads its architecture from its ELF header (elf(5)). */
+import { access, constants, open } from 'node:fs/promises'
 
 export type Architecture = 'amd64' | 'arm64' | 'arm'
 
@@ -21,6 +21,12 @@ export function ownArchitecture(arch: string = process.arch): Architecture | nul
       return null
   }
 }
+
+export const isExecutable = (path: string): Promise<boolean> =>
+  access(path, constants.X_OK).then(
+    () => true,
+    () => false,
+  )
 
 export async function readProgramFormat(path: string): Promise<ProgramFormat> {
   const file = await open(path, 'r')

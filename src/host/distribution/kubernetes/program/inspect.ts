@@ -1,12 +1,11 @@
 /** Reads the architecture, version and checksum of a k3s or k0s binary that the user supplies. */
-import { access, constants } from 'node:fs/promises'
-import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
-import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, isExecutable, ownArchitecture, readProgramFormat } from './elf.ts'
 import { versionIn } from './program-info.ts'
 
 export interface ProgramFile {
@@ -34,16 +33,10 @@ export async function inspectProgram(kind: KubernetesKind, path: string): Promis
     return { message: `${path} is not a program for amd64, arm64 or arm`, hint: release }
   const sha256 = await sha256Of(path)
   if (arch !== own) return { path, arch, sha256, version: null }
-  const isExecutable = await access(path, constants.X_OK).then(
-    () => true,
-    () => false,
-  )
-  if (!isExecutable) return { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
+  if (!(await isExecutable(path)))
+    return { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
   const program = kind === 'k3s' ? K3S : K0S
-  const { stdout, stderr } = await execa(path, [...program.versionArguments], {
-    reject: false,
-    timeout: VERSION_MS,
-  })
+  const { stdout, stderr } = await runProgram(path, program.versionArguments, { timeoutMs: VERSION_MS })
   const version = versionIn(program, stdout)
   if (version !== null && k3sVersion(version)?.kind === kind) return { path, arch, sha256, version }
   const output = (stderr || stdout).slice(0, 200) || 'no output'

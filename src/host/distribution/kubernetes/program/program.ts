@@ -3,24 +3,12 @@
  * in the state directory, because /usr may be read-only. At startup, a symbolic link selects the binary to run.
  */
 import { constants } from 'node:fs'
-import {
-  access,
-  chmod,
-  copyFile,
-  lstat,
-  mkdir,
-  readdir,
-  readlink,
-  rename,
-  rm,
-  stat,
-  symlink,
-} from 'node:fs/promises'
+import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, stat, symlink } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { moveDurably, syncDirectory } from '../../../base/files/durable-file.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import type { Progress } from '../../../downloads/content.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { KubernetesPaths } from '../paths.ts'
@@ -36,7 +24,7 @@ import {
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, isExecutable, ownArchitecture, readProgramFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
 import type { AskServers, ProgramRequest } from './from-servers.ts'
 import { versionIn } from './program-info.ts'
@@ -213,12 +201,6 @@ async function localProgram({ local, paths, path }: ProgramSources): Promise<str
 const isInstalled = async (path: string, paths: KubernetesPaths): Promise<boolean> =>
   path === paths.binary && FETCHED.test(await readlink(path).catch(() => ''))
 
-const isExecutable = (path: string): Promise<boolean> =>
-  access(path, constants.X_OK).then(
-    () => true,
-    () => false,
-  )
-
 async function verified(
   path: string,
   version: string | null,
@@ -231,15 +213,14 @@ async function verified(
   if (program.kind === 'none') throw noProgram(kind, path)
   if (program.kind === 'elf' && program.architecture !== own)
     throw wrongArchitecture(kind, path, program.architecture, own, kindOf.releaseName(own))
-  const result = await execa(path, [...kindOf.versionArguments], {
-    reject: false,
-    timeout: VERSION_MS,
+  const result = await runProgram(path, kindOf.versionArguments, {
+    timeoutMs: VERSION_MS,
     env: { PATH: sources.path, ...kindOf.environment(sources.paths) },
-    extendEnv: false,
+    isEnvWhole: true,
   })
   const found = versionIn(kindOf, result.stdout)
-  if (result.failed || found === null)
-    throw unusableBinary(kind, path, result.stderr || (result.shortMessage ?? result.stdout))
+  if (!result.ok || found === null)
+    throw unusableBinary(kind, path, result.stderr || result.why || result.stdout)
   if (version !== null && found !== version) throw wrongVersion(kind, path, found, version)
   return { path, version: found, identity: await fileIdentity(path) }
 }

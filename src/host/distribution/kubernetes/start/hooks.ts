@@ -2,7 +2,6 @@
  * Runs the user's hook commands: once before the first start in a role, and once when the node first becomes ready
  * (Kairos: bootstrap.before and .after).
  */
-import { readFileSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -11,6 +10,7 @@ import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { anonymousFile, readTail } from '../../../base/files/anonymous-file.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { HOOK_MS } from '../../timing.ts'
+import { readJsonFile } from '../managed-files.ts'
 import { hookFailed } from '../problems/kubernetes-problems.ts'
 
 export interface Hooks {
@@ -36,7 +36,7 @@ export async function runHooks(
   if (commands.length === 0) return
   const path = join(state, 'hooks.json')
   await mkdir(state, { recursive: true, mode: 0o700 })
-  const ran = readRan(path)
+  const ran = readJsonFile(path, ranSchema)?.ran ?? []
   for (const [i, command] of commands.entries()) {
     const key = `${order.genesis.slice(0, 16)} ${order.epoch} ${order.role} ${when} ${i}`
     if (ran.includes(key)) continue
@@ -61,13 +61,5 @@ export async function runHooks(
     }
     ran.push(key)
     await writeDurably(path, `${JSON.stringify({ version: 1, ran })}\n`)
-  }
-}
-
-function readRan(path: string): string[] {
-  try {
-    return ranSchema.parse(JSON.parse(readFileSync(path, 'utf8'))).ran
-  } catch {
-    return []
   }
 }

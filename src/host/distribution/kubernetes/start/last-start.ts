@@ -1,11 +1,12 @@
 /** Records the settings of the last start, to decide whether a restart is needed, since k3s hides its command line. */
 import { createHash } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { syncFiles, writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../managed-files.ts'
 
 const startedSchema = z.object({
   version: z.literal(1),
@@ -23,15 +24,11 @@ const startedSchema = z.object({
   artefacts: z.array(z.string()).default([]),
   before: z.array(z.string()).default([]),
 })
-export type LastStart = Omit<z.infer<typeof startedSchema>, 'version'>
+const withoutVersion = startedSchema.transform(({ version: _, ...started }) => started)
+export type LastStart = z.infer<typeof withoutVersion>
 
 export function readStarted(state: string): LastStart | null {
-  try {
-    const { version: _, ...started } = startedSchema.parse(JSON.parse(readFileSync(pathIn(state), 'utf8')))
-    return started
-  } catch {
-    return null
-  }
+  return readJsonFile(pathIn(state), withoutVersion)
 }
 
 export const writeStarted = (state: string, started: LastStart): Promise<void> =>
@@ -41,11 +38,7 @@ const authoritySchema = z.strictObject({ version: z.literal(1), clusterId: z.str
 
 /** Returns the hash of the cluster CA with which this agent was last started. */
 function readAuthority(state: string): string | null {
-  try {
-    return authoritySchema.parse(JSON.parse(readFileSync(join(state, 'authority.json'), 'utf8'))).clusterId
-  } catch {
-    return null
-  }
+  return readJsonFile(join(state, 'authority.json'), authoritySchema)?.clusterId ?? null
 }
 
 export const lastStart = (state: string): { started: LastStart | null; authority: string | null } => ({
@@ -71,14 +64,8 @@ const snapshotSchema = z.strictObject({ version: z.literal(1), name: z.string(),
 
 /** Returns the name of the last snapshot that the plan requested, if its file still exists. */
 export function readSnapshot(state: string): string | null {
-  try {
-    const { name, file } = snapshotSchema.parse(
-      JSON.parse(readFileSync(join(state, 'snapshot.json'), 'utf8')),
-    )
-    return existsSync(file) ? name : null
-  } catch {
-    return null
-  }
+  const snapshot = readJsonFile(join(state, 'snapshot.json'), snapshotSchema)
+  return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null
 }
 
 export async function writeSnapshot(state: string, name: string, file: string): Promise<void> {

@@ -1,0 +1,16 @@
+/** Rejects user-supplied flags and environment variables of k3s or k0s that only muster may set. */
+import { reservedFlag, reservedVariable } from '../../../../core/kubernetes/reserved-flags.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { reservedArgument } from '../problems/kubernetes-problems.ts'
+
+export function checkReservedSettings(
+  kind: KubernetesOrder['kind'],
+  { role, settings }: KubernetesOrder,
+): void {
+  const { args, env } = settings[role]
+  const where = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'
+  const flag = reservedFlag(kind, args)
+  if (flag !== null) throw reservedArgument(kind, `--${flag.name}`, `${where}.args`)
+  const variable = reservedVariable(kind, env)
+  if (variable !== null) throw reservedArgument(kind, variable.name, `${where}.env`)
+}
