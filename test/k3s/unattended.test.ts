@@ -17,7 +17,7 @@ const DATA = '/var/lib/rancher/k3s'
 const MAPS = '/api/v1/namespaces/default/configmaps'
 /** Longer than the shared address' lease, and than the elections of muster and etcd. */
 const STALL_S = 15
-const KEEPS_EXPIRED = 'it has renewed its certificate, but goes on showing the expired one'
+const KEEPS_EXPIRED = 'it has renewed its certificate, but still serves the expired certificate'
 
 let cluster: Cluster
 let buttons: PowerButtons

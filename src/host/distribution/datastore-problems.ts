@@ -67,7 +67,7 @@ export const meshOnlyCluster = (): DatastoreError =>
   failure(
     'datastore.no-kubernetes',
     'this cluster is only a mesh, without Kubernetes, so there is no kubeconfig',
-    '`distribution.kind` decides what a cluster runs, and cannot change after the founding',
+    '`distribution.kind` decides what a cluster runs, and cannot change after the cluster is formed',
   )
 
 export const memberRemoved = (path: string): DatastoreError =>
@@ -156,7 +156,7 @@ export const addressMissing = (address: string): DatastoreError =>
   failure(
     'datastore.address-missing',
     `this machine does not have the address ${address}, on which its datastore member must listen`,
-    'the address comes with the mesh interface; without the mesh (vpn.mode none), a server’s address must not change',
+    'the address appears when the mesh interface is up; without the mesh (vpn.mode none), a server’s address must not change',
   )
 
 export const noSpace = (what: string): DatastoreError =>
@@ -185,7 +185,7 @@ export const unwritable = (output: string): DatastoreError =>
   failure(
     'datastore.directory-unusable',
     `the datastore’s disk refuses writes: ${output}`,
-    'reboot this machine, so that it checks its disks; if that does not last, replace the disk or card (`dmesg` shows its errors)',
+    'reboot this machine, so that it checks its disks; if the problem returns, replace the disk or SD card (`dmesg` shows its errors)',
   )
 
 export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreError =>
@@ -259,7 +259,7 @@ export const keepsFailing = (times: number, how: string, output: string): Datast
   failure(
     'datastore.keeps-failing',
     `etcd exited ${times} times in a row (${how}); its last message: ${output}`,
-    '`muster logs --k3s` shows its full output; muster keeps restarting it, with longer and longer pauses',
+    '`muster logs --k3s` shows its full output; muster keeps restarting it, with increasing delays',
   )
 
 export const forceNewClusterFailed = (output: string): DatastoreError =>

@@ -87,7 +87,7 @@ export function startFailover(
         {
           code: 'failover.not-told',
           severity: 'warning',
-          message: `cannot tell Kubernetes that ${names.join(', ')} is lost, so requests still go there: ${lastError}`,
+          message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so requests still go there: ${lastError}`,
           hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
         },
       ]

@@ -364,7 +364,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       return 'its etcd could not start, and it kept running without one'
     // This restart needs no disruption lock (rule 6), because the local etcd member is not running.
     if (reason?.cause === 'expired-port' && observed.memberState === 'unknown')
-      return 'it has renewed its certificate, but goes on showing the expired one'
+      return 'it has renewed its certificate, but still serves the expired certificate'
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
     const { loop } = this.#reconciler
     // Report only a warning: the node may still manage to join, and an error would fail its rollout step.

@@ -70,6 +70,6 @@ export function startMachineNames({
 const unwritten = (path: string, reason: string): HostProblem => ({
   code: 'names.unwritten',
   severity: 'info',
-  message: `cannot write the machines’ names into ${path}, so this machine does not know them: ${reason}`,
+  message: `cannot write the machines’ names into ${path}, so this machine cannot resolve them: ${reason}`,
   hint: 'make the file writable, or set muster.vpn.names to false',
 })

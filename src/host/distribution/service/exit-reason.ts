@@ -100,7 +100,7 @@ export function reasonWhileRunning(
 ): ExitReason {
   const all = exitReason(output)
   if (all.cause === 'removed') return all
-  if (withoutEtcd?.test(output)) return { cause: 'no-etcd', text: 'its etcd is over' }
+  if (withoutEtcd?.test(output)) return { cause: 'no-etcd', text: 'its etcd has stopped' }
   return exitReason(output.trimEnd().split('\n').slice(-LINES_READ).join('\n'))
 }
 

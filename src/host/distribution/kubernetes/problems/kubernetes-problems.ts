@@ -163,7 +163,7 @@ export const rangesOverlap = (
 
 const dropInHint = (kind: KubernetesKind): string =>
   kind === 'k3s'
-    ? '; if it is not there, look in /etc/rancher/k3s/config.yaml.d on this machine, where a key for servers can stop an agent'
+    ? '; if it is not there, look in /etc/rancher/k3s/config.yaml.d on this machine, where a server-only setting can prevent an agent from starting'
     : ''
 
 export const unknownFlag = (kind: KubernetesKind, flag: string): HostProblem =>
@@ -242,7 +242,9 @@ export const serverUnreachable = (
 
 export const noAnswer = ({ kind, members }: KubernetesOrder): DatastoreError => {
   const addresses = members.map(({ address }) => address)
-  return new DatastoreError(serverUnreachable(kind, addresses, 'this server joins once one does'))
+  return new DatastoreError(
+    serverUnreachable(kind, addresses, 'this server will join as soon as a server responds'),
+  )
 }
 
 export const caMismatch = (kind: KubernetesKind, output: string): HostProblem =>
@@ -284,7 +286,7 @@ export const tooOldForBackup = (version: string, releases: string): DatastoreErr
   failure(
     'k3s.old-release',
     `the backup was made with a different token, and k3s ${version} cannot replace that with this cluster’s token`,
-    `${releases} can: upgrade the cluster to one of these first, then restore`,
+    `${releases} can replace the token: upgrade the cluster first, then restore`,
   )
 
 export const formerTokenHere = (): DatastoreError =>
@@ -298,7 +300,7 @@ export const nodePassword = (kind: KubernetesKind, name: string): HostProblem =>
   failure(
     `${kind}.node-password`,
     `the cluster already has another machine called ${name}: the node passwords differ`,
-    `if this machine replaces the other one, or has lost its password, run this with the file of \`muster kubeconfig\`: \`kubectl delete node ${name}; kubectl -n kube-system delete secret ${name}.node-password.${kind}\``,
+    `if this machine replaces the other one, or has lost its password, run this with the kubeconfig from \`muster kubeconfig\`: \`kubectl delete node ${name}; kubectl -n kube-system delete secret ${name}.node-password.${kind}\``,
   ).problem
 
 export const duplicateName = (kind: KubernetesKind, name: string): HostProblem =>
@@ -337,7 +339,7 @@ export const interfaceMissing = (kind: KubernetesKind, output: string): HostProb
   failure(
     `${kind}.interface-missing`,
     `${kind} cannot find the network interface that it needs: ${output}`,
-    'the interface comes with the mesh; muster keeps trying',
+    'the interface appears when the mesh is up; muster keeps trying',
   ).problem
 
 export const learnerWaits = (kind: KubernetesKind): HostProblem =>
@@ -358,8 +360,8 @@ export function bootstrapDataMissing(
   const before = first === undefined ? '' : `${kind} first exited with: ${first}; now `
   const fix =
     action === 'initialise'
-      ? 'muster moves this unfinished datastore aside and begins anew, with longer and longer pauses'
-      : `if this lasts, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
+      ? 'muster moves this unfinished datastore aside and starts over, with increasing delays'
+      : `if this persists, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
   return failure(
     `${kind}.never-began`,
     `${before}the datastore on this machine lacks the bootstrap data of ${kind}: ${text}`,
@@ -399,7 +401,7 @@ export const keepsFailing = (
   failure(
     `${kind}.keeps-failing`,
     `${kind} exited ${times} times in a row (${how})${first === undefined ? '' : `, first with: ${first}`}; its last message: ${text}`,
-    `${logsOf(name)} shows its full output; ${kind} is started again and again, so it comes up once the cause is gone`,
+    `${logsOf(name)} shows its full output; ${kind} is restarted automatically, and recovers once the cause is fixed`,
   ).problem
 
 // --- Problems with the local machine ---
@@ -415,7 +417,7 @@ export const addressMissing = (kind: KubernetesKind, address: string): Datastore
   failure(
     `${kind}.interface-missing`,
     `this machine does not have the address ${address}, under which the cluster knows it`,
-    'the address comes with the mesh interface; without the mesh (vpn.mode none), a server’s address must not change',
+    'the address appears when the mesh interface is up; without the mesh (vpn.mode none), a server’s address must not change',
   )
 
 export const serviceFailed = (kind: KubernetesKind, what: string, output: string): DatastoreError =>
@@ -428,7 +430,7 @@ export const serviceFailed = (kind: KubernetesKind, what: string, output: string
 export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem => ({
   code: `${kind}.file-aside`,
   severity: 'info',
-  message: `${path} is from before muster, and ${kind} no longer reads it`,
+  message: `${path} was written before muster was installed, and ${kind} no longer reads it`,
   hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes it',
 })
 

@@ -13,7 +13,7 @@ const inProgress = (message: string): DatastoreError =>
   })
 
 export const seekingProgram = (): DatastoreError =>
-  inProgress('this machine needs k3s, and asks the others which one they have')
+  inProgress('this machine needs k3s, and is asking the other machines which version they have')
 
 export const downloading = (version: string): DatastoreError =>
   inProgress(`this machine downloads k3s ${version}`)
@@ -21,7 +21,7 @@ export const downloading = (version: string): DatastoreError =>
 export const onlyAgentHas = (name: string, version: string): DatastoreError =>
   failure(
     'k3s.no-binary',
-    `no server has k3s. The agent ${name} has ${version}, so muster downloads no other release, but only servers may give programs to other machines`,
+    `no server has k3s. The agent ${name} has ${version}, so muster downloads no other release, but machines accept binaries only from servers`,
     `put that binary on one server as /usr/local/bin/k3s, or let muster download it: \`muster config set distribution.version ${version}\``,
   )
 
@@ -42,8 +42,8 @@ function hintOf({ code, hint, cause }: ContentError, version: string, arch: Rele
   const byHand = `put the binary ${K3S_FILES[arch]} of release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues by itself`
   if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand
   if (code === 'MUSTER_E_CONTENT_CHECKSUM')
-    return `muster uses nothing of it. Check whether a login page, a proxy or a mirror answers in the release’s place; or ${byHand}`
+    return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file; or ${byHand}`
   if (cause instanceof OriginError && cause.status === 404)
-    return `that address has no such release for ${arch}: choose another with \`muster k3s upgrade VERSION\`; or ${byHand}`
+    return `the download URL has no such release for ${arch}: choose another with \`muster k3s upgrade VERSION\`; or ${byHand}`
   return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster); or ${byHand}`
 }

@@ -30,12 +30,12 @@ export const snapshotMissing = (kind: KubernetesKind, name: string, directory: s
   failure(
     `${kind}.snapshot-missing`,
     `the datastore must return to the snapshot ${name}, but ${directory} does not contain it`,
-    'copy the snapshot there, or give up with `muster rollout abort`: another server then continues with its own data',
+    'copy the snapshot there, or cancel with `muster rollout abort`: another server then continues with its own data',
   )
 
 export const formerAddress = (kind: KubernetesKind, name: string, output: string): HostProblem =>
   failure(
     `${kind}.former-address`,
     `${kind} exits because the cluster has a different address for ${name}: ${output}`,
-    'muster corrects the address as soon as the API answers, and starts it again',
+    'muster corrects the address as soon as the API responds, and restarts Kubernetes',
   ).problem

@@ -12,7 +12,7 @@ export const tooOld = (
   code: `${kind}.old-release`,
   severity,
   message: `${kind} ${version} ${cannot}`,
-  hint: `${releases} can: upgrade to one with muster.distribution.version, one minor version at a time`,
+  hint: `${releases} do not have this limitation: upgrade with muster.distribution.version, one minor version at a time`,
 })
 
 export const noMirrors = (path: string): HostProblem => ({
@@ -26,7 +26,7 @@ export const noBalancer = (): HostProblem => ({
   code: 'k0s.no-balancer',
   severity: 'info',
   message:
-    'the configuration names no k0s for ARMv7, which this machine is: servers with another CPU give it a load balancer that cannot run here, so it loses the cluster when the server that it joined through goes down',
+    'this machine is ARMv7, but the configuration names no k0s for ARMv7. Servers of other architectures therefore choose a load balancer that cannot run here, and this machine is disconnected if the server that it joined through goes down',
   hint: 'name the binary under muster.distribution.download.arm, and apply that with `muster config apply FILE`',
 })
 
@@ -60,4 +60,4 @@ export const podsCutOff = (service: string): HostProblem => ({
 })
 
 const rollingRestartHint = (service: string): string =>
-  `restart it on one machine after another: \`muster run -- systemctl restart ${service}\`, or reboot`
+  `restart the service on one machine at a time: \`muster run -- systemctl restart ${service}\`, or reboot`

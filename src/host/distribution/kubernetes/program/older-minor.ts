@@ -64,8 +64,8 @@ export class FallbackGuard {
     if (ran?.program != null) return ran
     const { problem } = failure(
       `${kind}.wrong-version`,
-      `this machine fell back to a system with ${kind} ${program.version}, an older minor version than ${last.k3s}, which ran here. It starts none until it has ${last.k3s} again, from a server or a download`,
-      `an older minor version may not read what the newer one wrote. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older one all the same, delete ${note}, and choose "passive" there`,
+      `this machine fell back to a system with ${kind} ${program.version}, an older minor version than ${last.k3s}, which ran here. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
+      `an older minor version may not read what the newer one wrote. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" there`,
     )
     return { program: null, problem }
   }

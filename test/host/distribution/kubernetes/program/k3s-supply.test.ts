@@ -351,7 +351,7 @@ describe('a download', () => {
     files.set(PROGRAM, bytes)
     files.set(`${TESTED}/sha256sum-${ARCH}.txt`, Buffer.from(`${sha256(bytes)}  ${K3S_FILES[ARCH]}\n`))
     const a = await machine('a')
-    await reports(a, new RegExp(`has the SHA-256 ${sha256(bytes)}`), /uses nothing of it/)
+    await reports(a, new RegExp(`has the SHA-256 ${sha256(bytes)}`), /does not use the downloaded file/)
     files.set(PROGRAM, binary(TESTED))
     skip(10 * 60_000)
     await gets(a, TESTED)
