@@ -1,3 +1,4 @@
+/** The dashboard's style sheet and browser script. */
 export interface Asset {
   readonly name: string
   readonly type: string
@@ -45,12 +46,12 @@ td { overflow-wrap: normal; } th[scope=row] { min-width: 9rem; }
 thead th { border: 0; color: var(--faint); font-weight: normal; }
 svg { display: block; width: 100%; max-width: 45rem; margin: 1.5rem auto 0; }
 svg line { stroke: var(--good); stroke-width: 2; } svg line.relayed { stroke: var(--warn); stroke-dasharray: 6 4; }
-svg .alive { fill: var(--good); } svg .silent { fill: var(--card); stroke: var(--bad); stroke-width: 3; }
+svg .alive { fill: var(--good); } svg .unreachable { fill: var(--card); stroke: var(--bad); stroke-width: 3; }
 svg text { fill: var(--ink); text-anchor: middle; font-size: 14px; paint-order: stroke; stroke: var(--card); stroke-width: 5px; }
 a { color: inherit; }
-.deeds { display: flex; font-weight: normal; flex-wrap: wrap; gap: .4rem; margin: .25rem 0; }
-.deeds a, button { font: inherit; color: inherit; background: var(--ground); border: 1px solid var(--faint); border-radius: .4rem; padding: .2rem .7rem; text-decoration: none; cursor: pointer; }
-.deeds a:hover, button:hover { border-color: var(--ink); }
+.actions { display: flex; font-weight: normal; flex-wrap: wrap; gap: .4rem; margin: .25rem 0; }
+.actions a, button { font: inherit; color: inherit; background: var(--ground); border: 1px solid var(--faint); border-radius: .4rem; padding: .2rem .7rem; text-decoration: none; cursor: pointer; }
+.actions a:hover, button:hover { border-color: var(--ink); }
 button { padding: .5rem 1.2rem; font-weight: bold; }
 form label { display: block; margin: .75rem 0; } form small { display: block; }
 input:not([type=checkbox]) { display: block; font: inherit; width: 100%; max-width: 40rem; padding: .4rem; color: inherit; background: var(--ground); border: 1px solid var(--faint); border-radius: .3rem; }
@@ -71,11 +72,11 @@ summary { cursor: pointer; } th summary { color: var(--faint); font-weight: norm
 }
 `
 
-/** Reloads the visible page. Unfolded details and the keyboard focus stay. */
+/** Refreshes the dashboard while its tab is visible, and preserves expanded sections and the keyboard focus. */
 const JAVASCRIPT = `
 const PAUSE_MS = 2000
 const silence = document.getElementById('silence')
-function put(fresh) {
+function replaceSection(fresh) {
   const old = document.getElementById(fresh.id)
   if (old === null) return
   for (const details of old.querySelectorAll('details[open]')) {
@@ -88,22 +89,22 @@ function put(fresh) {
   if (link) [...fresh.querySelectorAll('a')].find((each) => each.getAttribute('href') === link)?.focus()
   else if (focused) document.getElementById(focused.parentElement.id)?.querySelector('summary')?.focus()
 }
-async function renew() {
+async function refresh() {
   if (!document.hidden) {
     try {
       const answer = await fetch(location.pathname, { cache: 'no-store', signal: AbortSignal.timeout(5000) })
       if (!answer.ok) throw new Error(answer.statusText)
       const next = new DOMParser().parseFromString(await answer.text(), 'text/html')
-      for (const part of [...next.querySelector('main').children]) put(part)
+      for (const part of [...next.querySelector('main').children]) replaceSection(part)
       document.title = next.title
       silence.hidden = true
     } catch {
       silence.hidden = false
     }
   }
-  setTimeout(renew, PAUSE_MS)
+  setTimeout(refresh, PAUSE_MS)
 }
-setTimeout(renew, PAUSE_MS)
+setTimeout(refresh, PAUSE_MS)
 `
 
 export const STYLE: Asset = { name: 'page.css', type: 'text/css; charset=utf-8', text: CSS }

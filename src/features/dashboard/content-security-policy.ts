@@ -1,4 +1,4 @@
-/** The page loads nothing from elsewhere, and no other page may frame it. */
+/** Builds a Content-Security-Policy that blocks resources from other origins and forbids framing the dashboard. */
 export const contentSecurityPolicy = (forms: 'none' | 'self'): string =>
   [
     "default-src 'none'",

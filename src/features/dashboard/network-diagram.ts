@@ -1,9 +1,9 @@
-/** An SVG diagram: this machine in the middle, with a line to each that it has a path to. */
+/** Draws the mesh as an SVG diagram, with this machine in the centre and a line to each connected peer. */
 import { html } from 'hono/html'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { Html } from './render.ts'
 
-/** More names would be illegible; the table has them all. */
+/** Larger clusters get no diagram, because the machine names would overlap. */
 const MACHINES_MAX = 24
 const WIDTH = 720
 const HEIGHT = 340
@@ -15,7 +15,7 @@ export function networkDiagram({ nodes, self }: StatusDocument): Html {
   if (others.length === 0 || others.length >= MACHINES_MAX) return html``
   const middle = { x: WIDTH / 2, y: HEIGHT / 2 }
   const placed = others.map((node, at) => {
-    const angle = (2 * Math.PI * at) / others.length - beginning(others.length)
+    const angle = (2 * Math.PI * at) / others.length - startAngle(others.length)
     return {
       node,
       x: Math.round(middle.x + Math.cos(angle) * (middle.x - MARGIN_X)),
@@ -38,12 +38,12 @@ export function networkDiagram({ nodes, self }: StatusDocument): Html {
 ${lines}${machines.map(({ node, x, y }) => machine(node, x, y))}</svg>`
 }
 
-/** Leaves the place below the middle free for that machine's name. */
-const beginning = (count: number): number => (count % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / count)
+/** Returns the first peer's angle, chosen so that no line crosses the label below the central machine. */
+const startAngle = (count: number): number => (count % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / count)
 
-/** Servers are squares, others circles. The name is on the side without lines. */
+/** Draws a server as a square and any other machine as a circle, with its name on the side that has no lines. */
 const machine = ({ role, alive, name }: StatusNode, x: number, y: number): Html => {
-  const tone = alive ? 'alive' : 'silent'
+  const tone = alive ? 'alive' : 'unreachable'
   const shape =
     role === 'server'
       ? html`<rect class="${tone}" x="${x - 11}" y="${y - 11}" width="22" height="22" rx="4"/>`

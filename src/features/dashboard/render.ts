@@ -1,4 +1,4 @@
-/** Renders the status page, complete without a script. `html` escapes what is inserted. */
+/** Renders the dashboard as HTML that works without JavaScript. The `html` tag escapes all interpolated values. */
 import { html } from 'hono/html'
 import { compareText } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
@@ -44,12 +44,12 @@ export type Html = ReturnType<typeof html>
 const HISTORY_SHOWN = 8
 const HISTORY_MAX = 200
 
-/** For a page that belongs to one person (`muster dashboard`). */
+/** Renders the action buttons, which only the private dashboard (`muster dashboard`) has. */
 export interface DashboardActions {
   ofCluster(status: StatusDocument): Html
   ofMachine(node: StatusNode, status: StatusDocument): Html
   ofRollout(rollout: StatusRollout): Html
-  ofAct(act: StatusLock): Html
+  ofLock(act: StatusLock): Html
   ofHint(hint: string): Html
 }
 
@@ -58,7 +58,7 @@ const NO_ACTIONS: DashboardActions = {
   ofCluster: nothing,
   ofMachine: nothing,
   ofRollout: nothing,
-  ofAct: nothing,
+  ofLock: nothing,
   ofHint: nothing,
 }
 
@@ -69,7 +69,7 @@ export interface DashboardContent {
   readonly onBug?: OnBug
 }
 
-/** @param own null on the public page, which names no apps */
+/** @param own the action buttons, or null for the unauthenticated dashboard, which hides app and volume names */
 export function renderDashboard(
   { onBug = rethrow, ...shown }: DashboardContent,
   now: Date,
@@ -78,7 +78,7 @@ export function renderDashboard(
   const { status, health, history } = mapTexts(shown, plainText)
   const { cluster, self } = status
   const actions = own ?? NO_ACTIONS
-  const mayName = own !== null
+  const showsNames = own !== null
   const section = (id: string, render: () => Html): Html => guarded(onBug, `page.${id}`, render, missing(id))
   return html`<!doctype html>
 <html lang="en">
@@ -94,10 +94,10 @@ export function renderDashboard(
 <body>
 <p id="silence" role="status" hidden>${self.name} no longer answers. This is its last answer.</p>
 <main>
-${section('head', () => headOf(status, health, now, actions, mayName))}
+${section('head', () => headOf(status, health, now, actions, showsNames))}
 ${section('problems', () => problemsOf(status, now, actions))}
 ${section('work', () => workOf(status, now, actions))}
-${section('apps', () => appsOf(health, mayName))}
+${section('apps', () => appsOf(health, showsNames))}
 ${section('machines', () => machinesOf(status, health, actions))}
 ${section('datastore', () => datastoreOf(status))}
 ${section('history', () => historyOf(history))}
@@ -114,22 +114,22 @@ function headOf(
   health: ClusterHealth | null,
   now: Date,
   actions: DashboardActions,
-  mayName: boolean,
+  showsNames: boolean,
 ): Html {
   const { cluster, self, nodes } = status
-  const { tone, text } = verdictOf(status, health, mayName)
+  const { tone, text } = verdictOf(status, health, showsNames)
   const leader = nodes.find(({ id }) => id === cluster.leader)
   return html`<header id="head">
 <h1 class="name">${cluster.network} <span class="state ${TONES[cluster.state]}">${cluster.state}</span></h1>
-<p class="verdict ${tone}" role="status">${text.split(' ').map(whole)}</p>
+<p class="verdict ${tone}" role="status">${text.split(' ').map(noWrap)}</p>
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader in sight.</strong>` : `${leader.name} is the leader.`}
 Seen from ${self.name}, which is ${stageWord(self.stage)}.</small></p>
 ${actions.ofCluster(status)}</header>`
 }
 
-/** Keeps names such as `rack-3` on one line. */
-const whole = (word: string): Html => (word.includes('-') ? html`<span>${word}</span> ` : html`${word} `)
+/** Prevents a line break inside a hyphenated name such as `rack-3`. */
+const noWrap = (word: string): Html => (word.includes('-') ? html`<span>${word}</span> ` : html`${word} `)
 
 const TONES: Readonly<Record<StatusDocument['cluster']['state'], string>> = {
   discovering: 'warn',
@@ -159,7 +159,7 @@ const problemOf = (
 <p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
 
-/** Messages put commands into backticks, as for a terminal. */
+/** Renders the backtick-quoted parts of a message as `<code>` elements. */
 const withCode = (text: string): Html =>
   html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
 
@@ -183,7 +183,7 @@ function workOf(
   const isQuiet = act === null && waitingFor.length === 0 && rollouts.every(({ state }) => state === 'done')
   return html`<section id="work" aria-labelledby="work-title"${isQuiet ? html` hidden` : ''}>
 <h2 id="work-title">Under way</h2>
-${act === null ? '' : html`<p>${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofAct(act)}`}
+${act === null ? '' : html`<p>${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofLock(act)}`}
 ${rollouts.map((shown) => rolloutOf(shown, actions))}
 <ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
@@ -206,17 +206,17 @@ ${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Mac
 
 const APPS_SHOWN = 60
 
-function appsOf(health: ClusterHealth | null, mayName: boolean): Html {
+function appsOf(health: ClusterHealth | null, showsNames: boolean): Html {
   const apps = health && appsBy(health)
   const isShown = apps !== null && apps.people.length + apps.kubernetes.length > 0
   return html`<section id="apps" aria-labelledby="apps-title"${isShown ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
-${apps === null ? '' : mayName ? named(apps) : counted(apps)}
-${health?.remarks === undefined ? '' : warningsOf(health.remarks, mayName)}</section>`
+${apps === null ? '' : showsNames ? appDetails(apps) : appCounts(apps)}
+${health?.remarks === undefined ? '' : warningsOf(health.remarks, showsNames)}</section>`
 }
 
-function warningsOf({ unanswered, risks }: AppWarnings, mayName: boolean): Html {
-  if (!mayName)
+function warningsOf({ unanswered, risks }: AppWarnings, showsNames: boolean): Html {
+  if (!showsNames)
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   const card = (tone: string, label: string) => (text: string) =>
     html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
@@ -226,8 +226,8 @@ function warningsOf({ unanswered, risks }: AppWarnings, mayName: boolean): Html 
 
 type Apps = NonNullable<ReturnType<typeof appsBy>>
 
-/** The names of apps are for people with a key. */
-const counted = ({
+/** Shows only the number of apps, because the unauthenticated dashboard must not reveal their names. */
+const appCounts = ({
   people,
   kubernetes,
 }: Apps): Html => html`<p>${upText(people)} up, and ${upText(kubernetes)} of Kubernetes’ own.
@@ -235,28 +235,28 @@ const counted = ({
 
 const upText = (apps: readonly AppHealth[]): string => `${apps.filter(isUp).length} of ${apps.length}`
 
-function named({ people, kubernetes }: Apps): Html {
-  const isWell = kubernetes.every(isUp)
+function appDetails({ people, kubernetes }: Apps): Html {
+  const areAllUp = kubernetes.every(isUp)
   return html`${people.length === 0 ? html`<p>None yet.</p>` : appList(people)}
-${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${isWell ? '' : html` open`}><summary>Kubernetes’ own: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
+${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes’ own: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
 }
 
 function appList(apps: readonly AppHealth[]): Html {
   const order = apps.toSorted((a, b) => compareText(a.name, b.name) || compareText(a.namespace, b.namespace))
-  const well = order.filter(isUp)
+  const healthy = order.filter(isUp)
   return html`<ul class="cards">${order
     .filter((app) => !isUp(app))
     .map(
       (app) => html`<li class="${isDown(app) ? 'bad' : 'warn'}"><strong>${app.name}</strong> ${countText(app)}
 <small>${app.namespace}</small>${app.why === null ? '' : html`<p>${app.why}</p>`}</li>`,
     )}</ul>
-<ul class="apps">${well
+<ul class="apps">${healthy
     .slice(0, APPS_SHOWN)
     .map(
       (app) =>
         html`<li title="${app.namespace}"${app.wanted === 0 ? html` class="off"` : ''}>${app.name} <small>${countText(app)}</small></li>`,
     )}</ul>
-${well.length > APPS_SHOWN ? html`<p><small>and ${well.length - APPS_SHOWN} more</small></p>` : ''}`
+${healthy.length > APPS_SHOWN ? html`<p><small>and ${healthy.length - APPS_SHOWN} more</small></p>` : ''}`
 }
 
 const countText = ({ ready, wanted }: AppHealth): string => (wanted === 0 ? 'off' : `${ready} of ${wanted}`)

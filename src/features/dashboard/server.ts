@@ -1,6 +1,6 @@
 /**
- * Serves the status page and the other public routes (`openRoutes`), on configured addresses and this
- * machine's mesh address while it has one. Failed listens are retried.
+ * Serves the read-only dashboard and the unauthenticated API routes on the configured addresses and on this machine's
+ * mesh address. If an address cannot be bound, the server keeps retrying.
  */
 
 import type { Server } from 'node:http'
@@ -20,7 +20,7 @@ import { contentSecurityPolicy } from './content-security-policy.ts'
 import { renderDashboard } from './render.ts'
 
 export interface DashboardSettings {
-  /** 0 disables the page. */
+  /** The TCP port. 0 disables the dashboard. */
   readonly port: number
   readonly listen: readonly string[]
 }
@@ -39,7 +39,7 @@ export interface DashboardServer {
 type DashboardView = OpenView & Pick<RouteOptions['view'], 'health'>
 
 const RETRY_MS = 2_000
-/** Per client address. A browser sends at most two a second, after three at once. */
+/** The rate limit per client IP. A browser sends three requests on load, then at most two per second. */
 const REQUESTS_PER_SECOND = 5
 const REQUESTS_BURST = 30
 const IDLE_MS = 30_000
@@ -53,10 +53,14 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     metrics: () => options.view.metrics(),
     health: () => options.view.health(),
   }
-  const routes = openRoutes({ ...options, view }, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
+  const routes = openRoutes(
+    { ...options, view },
+    requireIpHost,
+    rateLimit(REQUESTS_PER_SECOND, REQUESTS_BURST),
+  )
   addDashboard(routes, view, options.onBug)
   const servers = new Map<string, Server>()
-  const faults = new Map<string, string>()
+  const listenErrors = new Map<string, string>()
   let meshAddress: string | null = null
   let timer: NodeJS.Timeout | null = null
   let isClosed = false
@@ -64,7 +68,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   const wanted = (): string[] => {
     if (port === 0 || isClosed) return []
     const named = [...new Set(listen)]
-    // Covers the mesh address too.
+    // A wildcard listener already covers the mesh address.
     return meshAddress === null ||
       named.some((address) => WILDCARDS.includes(address)) ||
       named.includes(meshAddress)
@@ -76,7 +80,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     for (const [address, server] of servers) {
       if (addresses.includes(address)) continue
       servers.delete(address)
-      faults.delete(address)
+      listenErrors.delete(address)
       void closeGently(server)
     }
     for (const address of addresses) if (!servers.has(address)) open(address)
@@ -86,14 +90,14 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     server.setTimeout(IDLE_MS)
     servers.set(address, server)
     server.once('listening', () => {
-      faults.delete(address)
+      listenErrors.delete(address)
       options.log('info', 'page.opened', { address, port })
     })
     server.on('error', (error: NodeJS.ErrnoException) => {
       if (servers.get(address) !== server) return
       servers.delete(address)
       server.close()
-      faults.set(address, error.code ?? error.message)
+      listenErrors.set(address, error.code ?? error.message)
       timer ??= setTimeout(() => {
         timer = null
         updateServers()
@@ -108,7 +112,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
       meshAddress = address
       updateServers()
     },
-    problems: () => [...faults].map(([address, code]) => listenProblem(address, port, code)),
+    problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
     async close() {
       isClosed = true
       if (timer !== null) clearTimeout(timer)
@@ -121,14 +125,14 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
 
 function addDashboard(routes: Routes, view: DashboardView, onBug = rethrow): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
-    routes.get(`/${name}`, (asked) => asked.body(text, 200, { 'content-type': type }))
+    routes.get(`/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
   }
-  routes.get('/', async (asked) => {
+  routes.get('/', async (request) => {
     const health = await view.health().catch((error: unknown) => {
       onBug('page.health', error)
       return null
     })
-    return asked.html(
+    return request.html(
       renderDashboard({ status: view.status(), health, history: view.history(), onBug }, new Date()),
       200,
       {
@@ -148,26 +152,26 @@ const listenProblem = (address: string, port: number, code: string): HostProblem
 })
 
 /**
- * Prevents DNS rebinding: a web page could point a name of its own here and read the answers in a visitor's
- * browser.
+ * Rejects requests whose Host header is not an IP address or localhost. This prevents DNS rebinding, where a web site
+ * points its own domain at this machine to read the responses through a visitor's browser.
  */
-const byAddress: RouteMiddleware = async ({ req }, next) => {
+const requireIpHost: RouteMiddleware = async ({ req }, next) => {
   const { hostname } = new URL(req.url)
   return hostname === 'localhost' || isIP(hostname.replace(/^\[(.*)\]$/, '$1')) !== 0
     ? await next()
     : errorResponse(421, named)
 }
 
-/** Before a request costs anything: every pod can reach this. */
-function atMost(perSecond: number, burst: number): RouteMiddleware {
+/** Limits the request rate per client IP before any handler runs, because every pod can reach this server. */
+function rateLimit(perSecond: number, burst: number): RouteMiddleware {
   const budgets = new KeyedRateLimits(perSecond, burst)
-  return async (asked, next) =>
-    budgets.take(getConnInfo(asked).remote.address ?? '', performance.now())
+  return async (request, next) =>
+    budgets.take(getConnInfo(request).remote.address ?? '', performance.now())
       ? await next()
-      : json({ error: tooOften } satisfies ErrorDocument, 429, { 'retry-after': '1' })
+      : json({ error: tooManyRequests } satisfies ErrorDocument, 429, { 'retry-after': '1' })
 }
 
-const tooOften: ErrorDocument['error'] = {
+const tooManyRequests: ErrorDocument['error'] = {
   code: 'MUSTER_E_API_TOO_OFTEN',
   message: 'too many requests from this address',
   hint: 'try again in a second',

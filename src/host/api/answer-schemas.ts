@@ -1,4 +1,4 @@
-/** Answers that several routes share, or that are too long for their row in routes.ts. */
+/** Defines response schemas that several routes share, or that are too long to inline in routes.ts. */
 import * as z from 'zod'
 import { kubernetesSettingsSchema } from '../../core/kubernetes/settings.ts'
 import { clusterSettingsSchema } from '../../core/plan/genesis.ts'

@@ -1,7 +1,4 @@
-/**
- * The command's client for the API, at the daemon's socket (`connectTo`) or any member of a remote cluster
- * (`clientOver`).
- */
+/** Implements the API client, for the local daemon's socket (`connectTo`) or any other transport (`clientOver`). */
 
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import type * as z from 'zod'
@@ -19,7 +16,7 @@ import { orderRoute, ROUTES } from './routes.ts'
 
 export interface ApiRequest {
   readonly route: Route
-  /** With the query. */
+  /** The URL path, including the query string. */
   readonly path: string
   readonly headers: Readonly<Record<string, string>>
   readonly body?: string | Uint8Array
@@ -42,23 +39,21 @@ type RouteMethods<Table> = {
     : Promise<PartOf<Table[Name], 'answer', 'output'>>
 }
 
-/**
- * Calls throw NoDaemonError if no daemon answers, and DaemonApiError if it refuses or its answer is invalid.
- */
+/** Methods throw NoDaemonError if the daemon is unreachable, and DaemonApiError on an error or invalid response. */
 export type DaemonClient = ReturnType<typeof clientOver>
 
-/** The largest mesh has 4,096 nodes of less than 1 KiB. */
-const ANSWER_MAX = 16 * 1024 * 1024
+/** The response size limit. The largest status document has 4,096 nodes of less than 1 KiB each. */
+const RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 
 export const connectTo = (socketPath: string): DaemonClient => clientOver(overSocket(socketPath))
 
-export function clientOver(way: DaemonTransport) {
+export function clientOver(transport: DaemonTransport) {
   const methodOf = (route: Route) => {
     const { answer, lines } = route
     const call = (given: object, signal?: AbortSignal) =>
       lines
-        ? linesOf(way, requestOf(route, given), lines, signal)
-        : answer && exchange(way, requestOf(route, given), answer, signal)
+        ? linesOf(transport, requestOf(route, given), lines, signal)
+        : answer && exchange(transport, requestOf(route, given), answer, signal)
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
   }
   const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
@@ -68,7 +63,7 @@ export function clientOver(way: DaemonTransport) {
     ...methods,
     /** Returns the client methods for a feature's routes. */
     routes,
-    /** Returns null from older releases, or if the key does not permit it. */
+    /** Returns the cluster's health, or null on an API error, such as an older daemon or a missing permission. */
     health: (signal?: AbortSignal) =>
       methods.health(signal).catch((error: unknown) => {
         if (error instanceof DaemonApiError) return null
@@ -76,7 +71,7 @@ export function clientOver(way: DaemonTransport) {
       }),
     async settings() {
       const { settings, before, ...rest } = await methods.settings({ level: LEVEL })
-      // A daemon of 0.2.0 answers in its own form. @until 15
+      // A 0.2.0 daemon returns the settings in its old format, so convert them. @until 15
       return { ...rest, settings: fromOldSettings(settings), before: before && fromOldKubernetes(before) }
     },
     recover: (era: Digest, operator: ClusterGeneration['operator']) =>
@@ -85,14 +80,14 @@ export function clientOver(way: DaemonTransport) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
       return withOverride(allowUnchecked, (override) =>
-        exchange(way, requestOf(route, { ...body, ...override }), route.answer),
+        exchange(transport, requestOf(route, { ...body, ...override }), route.answer),
       )
     },
     reset: (allowUnchecked?: boolean) => withOverride(allowUnchecked, methods.reset),
   }
 }
 
-/** Daemons up to 0.3.0 reject `allowUnchecked`, and have no check that it would override. */
+/** Retries without `allowUnchecked` for daemons up to 0.3.0, which reject the field and have no such check. */
 function withOverride<T>(
   allowUnchecked: boolean | undefined,
   send: (override: object) => Promise<T>,
@@ -138,7 +133,7 @@ function withQuery({ path }: Route, given: object): string {
 }
 
 async function* linesOf<T>(
-  way: DaemonTransport,
+  transport: DaemonTransport,
   request: ApiRequest,
   schema: z.ZodType<T>,
   signal = new AbortController().signal,
@@ -146,18 +141,18 @@ async function* linesOf<T>(
   const { isEndless } = request.route
   let response: IncomingMessage | undefined
   try {
-    response = await way.open(request, signal)
+    response = await transport.open(request, signal)
     if (response.statusCode !== 200) throw refusal(jsonOf(await textOf(response)))
     for await (const line of textLines(response)) {
       const value = jsonOf(line)
       if (errorSchema.safeParse(value).success) throw refusal(value)
       yield parse(value, schema)
     }
-    if (!isEndless && !response.complete && !signal.aborted) throw broken()
+    if (!isEndless && !response.complete && !signal.aborted) throw connectionLost()
   } catch (error) {
-    // The connection breaks when the daemon exits, which also ends its events.
+    // For an endless stream, a closed connection only means that the daemon has exited.
     const ended = response !== undefined && isEndless && !(error instanceof DaemonApiError)
-    if (!signal.aborted && !ended) throw isKnown(error) ? error : broken(error)
+    if (!signal.aborted && !ended) throw isKnown(error) ? error : connectionLost(error)
   } finally {
     response?.destroy()
   }
@@ -165,25 +160,25 @@ async function* linesOf<T>(
 
 const isKnown = (error: unknown): boolean => error instanceof DaemonApiError || error instanceof NoDaemonError
 
-const broken = (cause?: unknown): NoDaemonError =>
+const connectionLost = (cause?: unknown): NoDaemonError =>
   new NoDaemonError('the connection broke while the daemon answered', 'try again', { cause })
 
 async function exchange<T>(
-  way: DaemonTransport,
+  transport: DaemonTransport,
   request: ApiRequest,
   schema: z.ZodType<T>,
-  ending?: AbortSignal,
+  cancel?: AbortSignal,
 ): Promise<T> {
   const { timeoutMs } = request.route
   const timeout = AbortSignal.timeout(timeoutMs)
-  const signal = ending === undefined ? timeout : AbortSignal.any([timeout, ending])
+  const signal = cancel === undefined ? timeout : AbortSignal.any([timeout, cancel])
   try {
-    const response = await way.open(request, signal)
+    const response = await transport.open(request, signal)
     const value = jsonOf(await textOf(response))
     if (response.statusCode === 200 || response.statusCode === 409) return parse(value, schema)
     throw refusal(value)
   } catch (error) {
-    ending?.throwIfAborted()
+    cancel?.throwIfAborted()
     if (!timeout.aborted) throw error
     throw new DaemonApiError(
       'MUSTER_E_API_TIMEOUT',
@@ -209,12 +204,12 @@ async function textOf(response: IncomingMessage): Promise<string> {
     for await (const chunk of response) {
       const bytes = Buffer.from(chunk)
       length += bytes.length
-      if (length > ANSWER_MAX) throw nonsense('it is too long')
+      if (length > RESPONSE_BYTES_MAX) throw invalidResponse('it is too long')
       chunks.push(bytes)
     }
   } catch (error) {
     if (error instanceof DaemonApiError) throw error
-    throw broken(error)
+    throw connectionLost(error)
   }
   return Buffer.concat(chunks).toString('utf8')
 }
@@ -223,7 +218,7 @@ function jsonOf(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    throw nonsense('it is not JSON', error)
+    throw invalidResponse('it is not JSON', error)
   }
 }
 
@@ -231,12 +226,12 @@ function parse<T>(value: unknown, schema: z.ZodType<T>): T {
   const result = schema.safeParse(value)
   if (result.success) return result.data
   const [issue] = result.error.issues
-  throw nonsense(
+  throw invalidResponse(
     issue === undefined ? 'it does not have the expected form' : `${issue.path.join('.')}: ${issue.message}`,
   )
 }
 
-const nonsense = (why: string, cause?: unknown): DaemonApiError =>
+const invalidResponse = (why: string, cause?: unknown): DaemonApiError =>
   new DaemonApiError(
     'MUSTER_E_API_ANSWER',
     `cannot understand the daemon's answer: ${why}`,

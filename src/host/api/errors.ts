@@ -1,3 +1,4 @@
+/** Defines the errors of the API server and its clients. */
 import { HintedError } from '../../core/base/hinted-error.ts'
 
 export class ApiServerError extends HintedError<'MUSTER_E_SOCKET' | 'MUSTER_E_SOCKET_IN_USE'> {
@@ -12,7 +13,7 @@ export class NoDaemonError extends HintedError {
   }
 }
 
-/** `code` is the daemon's, if it gave one. */
+/** An API request failed. If the daemon sent an error response, `code` is taken from that response. */
 export class DaemonApiError extends HintedError {
   override readonly name = 'DaemonApiError'
 }

@@ -1,11 +1,12 @@
+/** Creates HTTP servers with connection limits and timeouts, and shuts them down gracefully. */
 import { createServer, type Server } from 'node:http'
 import { getRequestListener } from '@hono/node-server'
 
-/** Beyond it, some program forgets to close them. */
+/** The connection limit, which protects the daemon from a client that leaks connections. */
 const CONNECTIONS_MAX = 128
 const REQUEST_TIMEOUT_MS = 10_000
-/** Watchers never end, and are cut off. */
-const LAST_WORDS_MS = 250
+/** How long shutdown waits before it closes open connections. Streaming responses never end by themselves. */
+const SHUTDOWN_GRACE_MS = 250
 
 interface Routes {
   readonly fetch: Parameters<typeof getRequestListener>[0]
@@ -22,7 +23,7 @@ export function httpServer({ fetch }: Routes): Server {
 
 export function closeGently(server: Server): Promise<void> {
   return new Promise((resolve) => {
-    const timer = setTimeout(() => server.closeAllConnections(), LAST_WORDS_MS)
+    const timer = setTimeout(() => server.closeAllConnections(), SHUTDOWN_GRACE_MS)
     server.close(() => {
       clearTimeout(timer)
       resolve()

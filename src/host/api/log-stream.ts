@@ -5,7 +5,7 @@ import type { DaemonParts } from './view.ts'
 
 const QUEUE_MAX = 256
 
-/** After `events.opened`, a client misses none. */
+/** Returns log events as JSON lines. The first event, `events.opened`, confirms that the subscription is active. */
 export function logStream(view: Pick<DaemonParts, 'subscribe'>): Readable {
   let unsubscribe: () => void = () => undefined
   let missed = 0

@@ -1,7 +1,4 @@
-/**
- * The k3s or k0s settings before the current ones: the plan forgets them after a rollout, but a person may
- * want to go back a week later.
- */
+/** Stores the previous k3s or k0s settings for a later rollback, because the plan drops them after a rollout. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -13,7 +10,7 @@ import { SerialQueue } from '../base/serial-queue.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import type { PlanSettings } from './view.ts'
 
-const LOOK_MS = 1_000
+const POLL_MS = 1_000
 
 const storedSchema = kubernetesSettingsSchema.transform(fromOldKubernetes)
 const rememberedSchema = z.strictObject({
@@ -27,7 +24,7 @@ interface SettingsBefore {
   stop(): Promise<void>
 }
 
-/** @param planned has `before` during a rollout */
+/** @param planned returns the plan's settings, which include the previous ones (`before`) only during a rollout */
 export function trackPreviousSettings(
   stateDirectory: string,
   planned: () => PlanSettings | null,
@@ -36,28 +33,30 @@ export function trackPreviousSettings(
   const file = join(stateDirectory, 'settings-before.json')
   let remembered = read(file)
   let seen = -1
-  /** One at a time: all write the same file. */
+  /** Serializes writes to the settings file. */
   const writes = new SerialQueue()
-  const look = (): void => {
+  const recordChange = (): void => {
     const plan = planned()
     if (plan === null || plan.index === seen) return
     seen = plan.index
     const { k3s } = plan.settings
-    // A rollout is under way, and may fail.
+    // Do not record new settings while their rollout is in progress, because it may still fail.
     if (k3s === null || plan.before != null) return
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
     const text = `${JSON.stringify(remembered)}\n`
     writes.run(() => writeDurably(file, text, 0o600)).catch(onError)
   }
-  const end = pollEvery(LOOK_MS, () => guarded((_part, error) => onError(error), 'settings', look, undefined))
+  const end = pollEvery(POLL_MS, () =>
+    guarded((_part, error) => onError(error), 'settings', recordChange, undefined),
+  )
   return {
     known: () => {
-      look()
+      recordChange()
       const plan = planned()
       if (plan === null) return null
       const before = plan.before ?? remembered?.before ?? null
-      // Manifests never go back: a former one would delete what the present one has added.
+      // Keep the current manifests in a rollback: an older manifest would delete resources that were added since.
       return { ...plan, before: before && withSharedOf(before, plan.settings.k3s) }
     },
     stop: async () => {
@@ -67,7 +66,7 @@ export function trackPreviousSettings(
   }
 }
 
-/** Unreadable: there is nothing to go back to. */
+/** Reads the stored settings. Returns null if the file is missing or invalid, so that no rollback is offered. */
 function read(file: string): Remembered | null {
   try {
     return rememberedSchema.parse(JSON.parse(readFileSync(file, 'utf8')))

@@ -1,19 +1,19 @@
 /**
- * Who may do what; docs/security.md shows the table. It holds for requests from elsewhere (allRoutes). Who may command
- * the cluster is decided in core/plan/command-authority.ts, also for the daemon's own socket.
+ * Defines the permission table that docs/security.md shows, and enforces it for remote API requests. Cluster commands,
+ * including those from the local socket, are authorized separately in core/plan/command-authority.ts.
  */
 import type { Route } from './route.ts'
 
-/** `signed`: each command needs an operator's signature. */
+/** Whether an action is allowed. `signed` allows it only with an operator's signature on each command. */
 type Right = 'yes' | 'signed' | 'no'
 
 interface Permission {
-  /** After "may …". */
+  /** Describes the action, as shown in the permission table of docs/security.md. */
   readonly what: string
-  /** Root and the group `muster`. */
+  /** The access of local users on a server: root and members of the group `muster`. */
   readonly server: Right
   readonly agent: Right
-  /** With a key, from elsewhere. */
+  /** The access of a remote client that authenticates with an operator key. */
   readonly operator: Right
   readonly reader: Right
   readonly page: Right
@@ -27,7 +27,7 @@ const may = (
   [server, agent, operator, reader, page, token]: readonly [Right, Right, Right, Right, Right, Right],
 ): Permission => ({ what, server, agent, operator, reader, page, token })
 
-/** Each route names one of these. The columns are: server, agent, operator, reader, page, token. */
+/** The permissions that routes can require. Columns: server, agent, operator, reader, read-only dashboard, token. */
 export const PERMISSIONS = {
   see: may('see status, history and figures', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
   read: may('read logs, events, support archives, traffic and health by machine, without secrets', [
@@ -101,11 +101,11 @@ export interface AccessDenied {
   readonly hint: string
 }
 
-/** Returns null if the key permits the request. What is no route is denied. */
-export function whyRemoteDenied(holder: RemoteCaller, route: Route | undefined): AccessDenied | null {
-  const line = route && PERMISSIONS[route.may]
-  if (line !== undefined && line[holder] !== 'no') return null
-  const isForOperators = line !== undefined && line.operator !== 'no'
+/** Returns why a remote client may not use a route, or null if it may. Unknown routes are always denied. */
+export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined): AccessDenied | null {
+  const permission = route && PERMISSIONS[route.may]
+  if (permission !== undefined && permission[caller] !== 'no') return null
+  const isForOperators = permission !== undefined && permission.operator !== 'no'
   return {
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
@@ -118,8 +118,8 @@ export function whyRemoteDenied(holder: RemoteCaller, route: Route | undefined):
 }
 
 /** Tells whether a request lacks the signature that its route needs. The core checks the signature itself. */
-export const isUnsigned = (holder: RemoteCaller, route: Route, request: unknown): boolean =>
-  PERMISSIONS[route.may][holder] === 'signed' &&
+export const isUnsigned = (caller: RemoteCaller, route: Route, request: unknown): boolean =>
+  PERMISSIONS[route.may][caller] === 'signed' &&
   !(request instanceof Object && 'operator' in request && request.operator)
 
 export const UNSIGNED_COMMAND: AccessDenied = {

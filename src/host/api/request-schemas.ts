@@ -1,4 +1,4 @@
-/** Requests that several routes share, or that are too long for their row in routes.ts. */
+/** Defines request schemas that several routes share, or that are too long to inline in routes.ts. */
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
@@ -15,7 +15,7 @@ export const processSchema = z
   .regex(/^\d{1,10} \d{1,20}$/, 'must be the ID of a process and its start time')
 
 export const issuerSchema = z.strictObject({
-  /** No proof: whoever may open the socket can write anything. */
+  /** The user name to record in the history. It is not authenticated: the client can send any name. */
   who: z.string().min(1).max(64).default('somebody at the socket'),
   why: z.string().min(1).max(256).nullable().default(null),
 })
@@ -30,7 +30,7 @@ const signedSchema = z.strictObject({
 })
 export const generationSignatureSchema = signedSchema.omit({ index: true })
 
-/** Lets a machine leave although a feature cannot tell whether data would be lost. */
+/** `allowUnchecked` lets a machine leave the cluster even if a check for data loss was inconclusive. */
 export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
 export type ApiIssuer = CommandIssuer & z.infer<typeof overrideSchema>
 
@@ -38,14 +38,14 @@ const orderSchema = z.looseObject({
   ...issuerSchema.shape,
   ...overrideSchema.shape,
   operator: signedSchema.nullable().default(null),
-  /** For commands that may arrive twice: a name, and the plan's index at the first try. */
+  /** An idempotency key for commands that may be retried: a name, and the plan index at the first attempt. */
   once: z
     .strictObject({ name: z.string().min(1).max(256), index: countSchema })
     .nullable()
     .default(null),
 })
 
-/** The verb's arguments stand in one object with who gives the command. */
+/** Parses a command request, in which the command's arguments and the issuer's fields share one flat object. */
 export const orderSchemaOf = (verb: Command['verb']) =>
   orderSchema.transform(({ who, why, operator, once, allowUnchecked, ...rest }, context) => {
     const command = commandSchema.safeParse({ ...rest, verb })
@@ -69,7 +69,7 @@ export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nulla
 export const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
 export const logsQuerySchema = followQuerySchema.extend({
   of: z.enum(['muster', 'program', 'all']).default('muster'),
-  /** In milliseconds. */
+  /** The maximum age of the log lines, in milliseconds. */
   age: number(YEAR_MS).nullable().default(null),
   lines: number(LOG_LINES_MAX).default(LOG_LINES_MAX),
 })

@@ -7,25 +7,25 @@ import type { DeepReadonly } from '../../core/base/inferred.ts'
 import type { PermissionName } from './remote-access.ts'
 
 interface RouteDetails {
-  /** The body of a POST, or the query of a GET. Without it, a POST takes {}. */
+  /** The schema of a POST's body or a GET's query. A POST without this schema accepts only `{}`. */
   readonly request?: z.ZodType
-  /** The body of this POST is bytes, which handler and client call `body`. `request` is then its query. */
+  /** The POST body is raw bytes, passed as the `body` field of `request`. The other fields form the query string. */
   readonly takesBytes?: true
-  /** The handler gives the input of this schema, and the client its output. */
+  /** The response schema. The handler returns the schema's input type, and the client returns its output type. */
   readonly answer?: z.ZodType
-  /** In place of `answer`: one JSON document per line. A last line {error} tells why they stop early. */
+  /** The schema of each line of a streamed NDJSON response. If the stream fails, its last line is `{error}`. */
   readonly lines?: z.ZodType
-  /** The lines end only with the daemon, so a broken connection is no error. */
+  /** The stream runs until the daemon exits, so the client does not treat a closed connection as an error. */
   readonly isEndless?: true
-  /** How long the client waits for `answer`. */
+  /** How long the client waits for a response that is not streamed. */
   readonly timeoutMs?: number
-  /** The limit for a body that may be larger than usual. */
+  /** Overrides the default size limit of the request body. */
   readonly bytesMax?: number
-  /** No cache may keep the answer. */
+  /** The response contains secrets, and is sent with `Cache-Control: no-store`. */
   readonly isSecret?: true
-  /** A client elsewhere must ask a server. */
+  /** A remote client must send this request to a server, because agents cannot handle it. */
   readonly needsServer?: true
-  /** Later requests must go to the same member: it has opened a backup, drafted an era, or begun an upload. */
+  /** The request creates state on one member, such as a partial upload, so later requests must go to that member. */
   readonly isFirstStep?: true
 }
 
@@ -36,14 +36,14 @@ export interface Route extends RouteDetails {
   readonly timeoutMs: number
 }
 
-/** A GET is answered from memory: a slower daemon is in trouble. */
-const ANSWER_MS = 10_000
-/** A reset stops the datastore first. */
+/** The default GET timeout. GETs are served from memory, so a healthy daemon responds much sooner. */
+const GET_TIMEOUT_MS = 10_000
+/** The default POST timeout. It is long enough for a reset, which first has to stop the datastore. */
 export const COMMAND_MS = 120_000
-/** For gigabytes on a slow line. */
+/** The timeout for image transfers, which can move gigabytes over a slow connection. */
 export const IMAGE_MS = 4 * 3_600_000
 
-const row =
+const routeBuilder =
   (method: Route['method'], timeoutMs: number) =>
   <Details extends RouteDetails>(path: string, may: PermissionName, details: Details) => ({
     method,
@@ -52,8 +52,8 @@ const row =
     timeoutMs,
     ...details,
   })
-export const get = row('GET', ANSWER_MS)
-export const post = row('POST', COMMAND_MS)
+export const get = routeBuilder('GET', GET_TIMEOUT_MS)
+export const post = routeBuilder('POST', COMMAND_MS)
 
 export const boundedText = (max: number) => z.string().min(1).max(max)
 export const queryFlag = z.literal('1').optional().catch(undefined)

@@ -1,4 +1,4 @@
-/** The API routes of the base. Each feature declares its own routes in its api.ts. */
+/** Declares the daemon's built-in API routes. Each feature declares its own routes in its api.ts. */
 
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -39,12 +39,12 @@ import {
 import type { PartOf, RouteTable } from './route.ts'
 import { boundedText, get, IMAGE_MS, post } from './route.ts'
 
-/** For a piece at 128 kbit/s, or for reading gigabytes that came before a restart. */
+/** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
 const PIECE_MS = 10 * 60_000
-const ABOUT_A_PIECE = {
+const UPLOAD_PIECE_ROUTE = {
   request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
   takesBytes: true,
-  // Packing makes random bytes a little longer.
+  // Compression makes incompressible data slightly larger.
   bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
   timeoutMs: PIECE_MS,
 } as const
@@ -53,14 +53,14 @@ const takenFileSchema = outcomeOf(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
   status: get('/v1/status', 'see', { answer: statusSchema }),
-  /** The oldest entry comes first. */
+  /** Returns the cluster's change history, oldest entry first. */
   history: get('/v1/history', 'see', {
     answer: documentOf({ history: z.array(historyEntrySchema) }).transform(({ history }) => history),
   }),
-  /** The answer has Prometheus' text format. */
+  /** Returns the metrics in Prometheus' text format. */
   metrics: get('/metrics', 'see', {}),
 
-  /** These two ask the machine `node`, by default this one. A silent machine gives a 409. */
+  /** `logs` and `support` query the machine `node` (default: this machine), and return 409 if it is unreachable. */
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
 
@@ -69,7 +69,7 @@ export const ROUTES = {
     lines: guardedCommandOutputSchema,
     needsServer: true,
   }),
-  /** Names and checksums of what a machine's cloud-config has. */
+  /** Returns the name and checksum of each entry in a machine's cloud-config. */
   machineFile: get('/v1/machine-file', 'compare', {
     request: nodeQuerySchema,
     lines: z.object({ name: boundedText(256), sum: boundedText(64) }),
@@ -85,7 +85,7 @@ export const ROUTES = {
     request: z.object({ leaving: boundedText(4_096) }),
     answer: z.object({ warnings: z.array(z.string()) }),
   }),
-  /** Says whether a feature would veto a machine's departure. The command itself is checked again. */
+  /** Checks whether a feature would block a machine from leaving. The check runs again with the actual command. */
   checkDeparture: post('/v1/departures/check', 'prepare', {
     request: overrideSchema.extend({
       kind: z.enum(DEPARTURE_KINDS),
@@ -93,13 +93,12 @@ export const ROUTES = {
     }),
     answer: commandAnswerSchema,
   }),
-  /** Lists Kubernetes' volumes, or gives null if no server can tell. */
+  /** Lists the PersistentVolumes, or returns null if no server can read them. */
   volumes: get('/v1/volumes', 'read', {
     answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),
   }),
 
-  /** Gives the plan's settings, or a 404 before there is a plan. */
-  /** In the form of the format level that the client names. */
+  /** Returns the cluster settings in the requested format level, or 404 if the cluster has not formed yet. */
   settings: get('/v1/settings', 'prepare', {
     request: z.object({ level: z.coerce.number<number>().int().default(FIRST_LEVEL) }),
     answer: settingsSchema,
@@ -114,33 +113,33 @@ export const ROUTES = {
     answer: outcomeOf(osReleaseSchema),
     timeoutMs: IMAGE_MS,
   }),
-  /** Announces a file for an upgrade or an app, and learns how much of it is here. */
+  /** Starts or resumes the upload of an OS or app image, and returns how many bytes have already arrived. */
   upload: post('/v1/uploads', 'prepare', {
     request: uploadRequestSchema,
     answer: uploadAnswerSchema,
     timeoutMs: PIECE_MS,
     isFirstStep: true,
   }),
-  uploadPiece: post('/v1/uploads/piece', 'prepare', { ...ABOUT_A_PIECE, answer: uploadAnswerSchema }),
+  uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_PIECE_ROUTE, answer: uploadAnswerSchema }),
   compareBlocks: post('/v1/uploads/blocks', 'prepare', {
-    ...ABOUT_A_PIECE,
+    ...UPLOAD_PIECE_ROUTE,
     answer: outcomeOf(comparedSchema),
   }),
-  /** Stores what Kubernetes is to apply, once the plan names its checksum. */
+  /** Stores a manifest. It is applied to Kubernetes only after a command adds its checksum to the plan. */
   takeManifest: post('/v1/manifests', 'prepare', {
     request: z.strictObject({ name: boundedText(200), text: z.string().min(1) }),
     answer: takenFileSchema,
-    // That is 8 MiB of text, whose line ends take two characters in JSON.
+    // Allows for 8 MiB of text plus JSON escaping, which doubles each newline.
     bytesMax: 10 * 1024 ** 2,
   }),
-  /** Tells who survives, and which era could begin. `from` is the node whose datastore to keep. */
+  /** Finds the surviving members and drafts a recovery. `from` selects the node whose datastore is kept. */
   survey: post('/v1/survey', 'prepare', {
     request: issuerSchema.extend({ from: boundedText(128).nullable().default(null) }),
     answer: surveySchema,
     needsServer: true,
     isFirstStep: true,
   }),
-  /** A person agrees to that era. */
+  /** Confirms a recovery. `era` is the digest of the new cluster generation that `survey` proposed. */
   recover: post('/v1/recover', 'command', {
     request: z.strictObject({
       era: digestSchema,
@@ -150,25 +149,25 @@ export const ROUTES = {
     needsServer: true,
   }),
 
-  /** `address` is `lan`, `mesh`, `vip`, or what else reaches a server. */
+  /** Returns a kubeconfig. `address` selects its endpoint: `lan`, `mesh`, `vip`, or a host name or IP address. */
   kubeconfig: get('/v1/kubeconfig', 'datastore', {
     request: z.object({ address: z.string().default('lan') }),
     answer: outcomeOf(z.object({ kubeconfig: z.string() })),
     isSecret: true,
     needsServer: true,
   }),
-  /** `token` is null before the first rotation: it is still the configured one. */
+  /** Returns the network token. `token` is null until the first rotation, while the configured token still applies. */
   networkToken: get('/v1/token', 'token', {
     answer: z.object({ generation: z.number(), token: z.string().nullable() }),
     isSecret: true,
   }),
 
-  /** A command here waits to begin under an act. */
+  /** Asks for permission to start a `muster run` command on this machine under the disruption lock. */
   beginGuardedCommand: post('/v1/errand/begin', 'act', {
     request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
     answer: commandAnswerSchema,
   }),
-  /** Drains this machine for the command that will begin under an act. Says `later` until that is done. */
+  /** Drains this machine before a `muster run` command starts. Responds with `later` until the drain is complete. */
   drainForGuardedCommand: post('/v1/errand/drain', 'act', {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,
@@ -182,17 +181,17 @@ export const ROUTES = {
     answer: commandAnswerSchema,
   }),
 
-  /** This disk belongs to this machine. */
+  /** Accepts state that was created on other hardware as this machine's own, for example after moving a disk. */
   adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
-  /** The daemon stops what it runs, moves its state aside, answers, and exits. */
+  /** Resets this machine: the daemon stops its services, moves its state aside, responds and exits. */
   reset: post('/v1/commands/reset', 'machine', { request: overrideSchema, answer: commandAnswerSchema }),
-  /** Stores a file for all machines. */
+  /** Stores a local file so that other machines can download it. */
   takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
-  /** The daemon's log, until the client leaves. */
+  /** Streams the daemon's log until the client disconnects. */
   events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
 } satisfies RouteTable
 
-/** Each verb of the cluster's commands has a route of its own. */
+/** The permission that each cluster command requires. Each command has its own route. */
 const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   approve: 'command',
   revoke: 'command',
@@ -223,7 +222,7 @@ export const ORDER_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb']
 
 export type RouteName = keyof typeof ROUTES
 
-/** What a handler gets. */
+/** The parsed request that a route's handler receives. */
 export type RequestOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'request', 'output'>
-/** What the client gets. */
+/** The parsed response that the client returns for a route. */
 export type AnswerOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'answer', 'output'>

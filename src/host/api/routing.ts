@@ -1,4 +1,4 @@
-/** How routes parse requests, and format answers and errors. */
+/** Connects routes to their handlers, validates requests, and formats responses and errors. */
 
 import { Readable } from 'node:stream'
 import type { HttpBindings } from '@hono/node-server'
@@ -18,7 +18,7 @@ export type Routes = Hono<Env>
 type RequestContext = Context<Env>
 export type RouteMiddleware = MiddlewareHandler<Env>
 
-/** A handler may always give a whole response, such as an error. Lines come as a stream of bytes. */
+/** A handler's result: the route's response value, a byte stream for NDJSON routes, or a raw Response. */
 type Reply<R> =
   | PartOf<R, 'answer', 'input'>
   | ([PartOf<R, 'lines', 'input'>] extends [never] ? never : Readable)
@@ -67,26 +67,30 @@ export function newRoutes(
   return routes
 }
 
-/** @param caller null on the local socket */
+/** @param caller the remote client's role, or null for the local Unix socket */
 export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | null = null): void {
   const { method, path, bytesMax = BODY_MAX } = route
   const isPost = method === 'POST'
   const schema = route.request ?? (isPost ? NO_BODY : z.unknown())
   if (isPost)
     routes.post(path, bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) }))
-  routes.on(method, path, async (asked) => {
-    const request = schema.safeParse(await givenIn(asked, route))
+  routes.on(method, path, async (context) => {
+    const request = schema.safeParse(await requestInput(context, route))
     if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
     if (caller !== null && isUnsigned(caller, route, request.data))
       return errorResponse(403, UNSIGNED_COMMAND)
-    const reply = (await route.handle(request.data as never, asked.req.raw.signal, caller === null)) as object
+    const reply = (await route.handle(
+      request.data as never,
+      context.req.raw.signal,
+      caller === null,
+    )) as object
     if (reply instanceof Response) return reply
-    if (reply instanceof Readable) return ndjsonResponse(asked, reply)
+    if (reply instanceof Readable) return ndjsonResponse(context, reply)
     return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
   })
 }
 
-async function givenIn({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
+async function requestInput({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
   if (takesBytes) return { ...req.query(), body: new Uint8Array(await req.arrayBuffer()) }
   return method === 'POST' ? jsonOf(await req.text()) : req.query()
 }
@@ -100,9 +104,9 @@ export const json = (
 export const errorResponse = (status: number, { code, message, hint }: ErrorDocument['error']): Response =>
   json({ error: { code, message, hint } } satisfies ErrorDocument, status)
 
-/** A disconnect destroys the stream. */
+/** Wraps a stream in an NDJSON response. The stream is destroyed when the client disconnects. */
 function ndjsonResponse({ req }: RequestContext, bytes: Readable): Response {
-  // A HEAD request reads no body.
+  // The response to a HEAD request has no body, so nothing else would close the stream.
   if (req.method === 'HEAD') bytes.destroy()
   return new Response(req.method === 'HEAD' ? null : (Readable.toWeb(bytes) as ReadableStream), {
     headers: { 'content-type': 'application/x-ndjson', ...NO_STORE },

@@ -1,7 +1,4 @@
-/**
- * The local API: HTTP on a Unix socket, for root and the group `muster`. Its permissions are the only access
- * control.
- */
+/** Serves the local HTTP API on a Unix socket. Only its file permissions (root, group `muster`) control access. */
 import { chmodSync, chownSync, lstatSync, readFileSync, unlinkSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { connect } from 'node:net'
@@ -22,7 +19,7 @@ export interface LocalApiServer {
   close(): Promise<void>
 }
 
-/** A living daemon accepts at once. */
+/** How long to wait for a connection when checking whether another daemon is using the socket. */
 const PROBE_TIMEOUT_MS = 2_000
 const GROUP = 'muster'
 
@@ -44,7 +41,7 @@ export async function startLocalApi(options: ApiServerOptions): Promise<LocalApi
   }
 }
 
-/** A strict umask: others can never connect. */
+/** Creates the socket under a strict umask, so that other users cannot connect before its permissions are set. */
 function listen(server: Server, socketPath: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject)
@@ -81,7 +78,7 @@ function groupId(groupFile: string): number | null {
   return fields?.[2] !== undefined && /^[0-9]+$/.test(fields[2]) ? Number(fields[2]) : null
 }
 
-/** Anything but a dead daemon's socket is not muster's to remove. */
+/** Removes a socket left by a dead daemon. Throws if the path is not a socket or is still in use. */
 async function removeStaleSocket(socketPath: string): Promise<void> {
   try {
     if (!lstatSync(socketPath).isSocket()) {
@@ -105,7 +102,7 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
   unlinkSync(socketPath)
 }
 
-/** Only a refusal means that the daemon is dead: a busy one may not accept. */
+/** Checks whether a daemon is listening on the socket. A timeout counts as yes, because the daemon may be busy. */
 function answers(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(socketPath)

@@ -1,4 +1,4 @@
-/** What the daemon gives the API. */
+/** Defines the interface through which the API handlers access the daemon. */
 
 import type { Digest } from '../../core/base/ids.ts'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
@@ -20,7 +20,7 @@ export type TakenFile = AnswerOf<'takeFile'>
 export type ImageRequest = DeepReadonly<RequestOf<'image'>>
 export type ImageAnswer = AnswerOf<'image'>
 
-/** What handlers.ts and the servers make their answers of. */
+/** The daemon state and operations that the API handlers use to build responses. */
 export interface DaemonParts {
   status(): StatusDocument
   history(): readonly HistoryEntry[]
@@ -31,7 +31,7 @@ export interface DaemonParts {
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   health(): Promise<ClusterHealth>
-  /** Resolves in bounded time, when it is in the plan or will not be. */
+  /** Submits a cluster command. Resolves within a bounded time, once the command is committed or has failed. */
   order(command: Command, by: ApiIssuer): Promise<CommandAnswer>
   cancelGuardedCommand(attempt: number): void
   endGuardedCommand(process: string, code: number): void

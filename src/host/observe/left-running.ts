@@ -1,5 +1,6 @@
 /**
- * What outlives a daemon, so that an update takes no server down. A reset stops it before moving its data.
+ * Stops the services and network setup that remain after the daemon exits. They keep running so that updating muster
+ * causes no downtime, but a reset must stop them before it moves their data.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -28,7 +29,7 @@ export interface DaemonPaths {
   }
 }
 
-/** Those that need no running daemon. */
+/** Returns the options for etcd, k3s and k0s that can be derived without a running daemon. */
 export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPaths) {
   const directories: Readonly<Record<KubernetesKind, string>> = {
     k3s: join(stateDirectory, 'k3s'),
@@ -52,17 +53,17 @@ export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPat
 }
 
 /**
- * No daemon may be running.
- * @returns such as `etcd`, `k3s`, `192.0.2.10`, `muster0`
- * @throws DatastoreError if something goes on; its data must stay in place
+ * Stops etcd or Kubernetes, and removes the shared address and the mesh interface. The daemon must not be running.
+ * @returns the names of what was stopped or removed, such as `etcd`, `k3s`, `192.0.2.10` and `muster0`
+ * @throws DatastoreError if a service keeps running, in which case its data must not be moved
  */
-export async function stopLeftRunning(places: DaemonPaths): Promise<string[]> {
-  const ended: string[] = []
+export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
+  const stopped: string[] = []
   for (const kind of ['etcd', 'k3s', 'k0s'] as const) {
-    if (!existsSync(join(places.stateDirectory, kind))) continue
-    const { kubernetes, ...own } = distributionPaths(places)
+    if (!existsSync(join(paths.stateDirectory, kind))) continue
+    const { kubernetes, ...own } = distributionPaths(paths)
     const log = (_level: string, event: string, _fields: LogFields): void => {
-      if (event === 'datastore.ending') ended.push(kind)
+      if (event === 'datastore.ending') stopped.push(kind)
     }
     const distribution = startDistribution({
       ...own,
@@ -74,21 +75,21 @@ export async function stopLeftRunning(places: DaemonPaths): Promise<string[]> {
     })
     await distribution.stop()
   }
-  const address = await removeKeptAddress(places.stateDirectory)
-  if (address !== null) ended.push(address)
-  const { interfaceName } = places
+  const address = await removeKeptAddress(paths.stateDirectory)
+  if (address !== null) stopped.push(address)
+  const { interfaceName } = paths
   const dump = await readDump(interfaceName).catch(() => null)
-  const isOurs = dump !== null && (await isOurMesh(places, dump))
+  const isOurs = dump !== null && (await isOurMesh(paths, dump))
   if (isOurs) {
     await removeInterface(interfaceName)
-    ended.push(interfaceName)
+    stopped.push(interfaceName)
   }
-  // After a reboot only the names in /etc/hosts remain. That file may be read-only.
+  // After a reboot the interface is gone, but its /etc/hosts entries remain. Ignore errors: the file may be read-only.
   if (isOurs || dump === null) await writeHostNames(HOSTS_FILE, interfaceName, []).catch(() => undefined)
-  return ended
+  return stopped
 }
 
-/** Others may use the same name, but not the same key. */
+/** Identifies muster's WireGuard interface by its public key, because another program may use the same name. */
 async function isOurMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
   const store = {
     directory: stateDirectory,

@@ -1,15 +1,15 @@
-/** Ctrl-C also ends running actions, or an image that takes minutes to make would still be rolled out. */
+/** Cancels running dashboard actions on Ctrl-C, so that an image that is still being prepared is not rolled out. */
 import type { Context } from '../../../cli/framework/context.ts'
 
-export const abortedBy = (context: Context, leaving: AbortSignal): Context => ({
+export const abortedBy = (context: Context, signal: AbortSignal): Context => ({
   ...context,
   connect(options) {
     const client = context.connect(options)
     return {
       ...client,
-      image: (wanted) => client.image(wanted, leaving),
+      image: (wanted) => client.image(wanted, signal),
       async order(command, by) {
-        leaving.throwIfAborted()
+        signal.throwIfAborted()
         return await client.order(command, by)
       },
     }

@@ -1,4 +1,4 @@
-/** Links to actions, beside what they are about. */
+/** Renders the action buttons for the cluster, each machine, a rollout, the disruption lock and problem hints. */
 import { html } from 'hono/html'
 import {
   rolloutKind,
@@ -17,7 +17,7 @@ export function actionLinks(base: string): DashboardActions {
   const row = (links: readonly Link[]): Html =>
     links.length === 0
       ? html``
-      : html`<div class="deeds">${links.map(
+      : html`<div class="actions">${links.map(
           ([words, label, known = {}]) =>
             html`<a href="${base}/${formPath(words)}?${new URLSearchParams(known).toString()}">${label}</a>`,
         )}</div>`
@@ -26,7 +26,7 @@ export function actionLinks(base: string): DashboardActions {
     ofMachine: (node, status) =>
       html`<details id="change-${node.id}"><summary>change</summary>${row(forMachine(node, status))}</details>`,
     ofRollout: (rollout) => row(forRollout(rollout)),
-    ofAct: ({ attempt }) => row([['lock break', 'end it', { number: String(attempt) }]]),
+    ofLock: ({ attempt }) => row([['lock break', 'end it', { number: String(attempt) }]]),
     ofHint: (hint) => row(inHint(hint)),
   }
 }
@@ -43,8 +43,8 @@ function forCluster({ cluster, distribution, rollout, beside }: StatusDocument):
 }
 
 function forMachine({ id, name, role }: StatusNode, { nodes }: StatusDocument): Link[] {
-  const isAlone = nodes.filter((other) => other.name === name).length === 1
-  const node = isAlone ? name : id
+  const isNameUnique = nodes.filter((other) => other.name === name).length === 1
+  const node = isNameUnique ? name : id
   if (role === 'pending') return [['node approve', 'approve', { node }]]
   const other: Link =
     role === 'server' ? ['node demote', 'demote', { node }] : ['node promote', 'promote', { node }]
@@ -61,7 +61,7 @@ function forRollout(rollout: StatusRollout): Link[] {
   const kind = rolloutKind(rollout)
   const known: Record<string, string> = kind === 'os' ? { os: 'on' } : {}
   if (state === 'done') return []
-  const steer: Link[] =
+  const pauseOrResume: Link[] =
     state === 'running'
       ? [['rollout pause', 'pause', known]]
       : state === 'aborted'
@@ -69,11 +69,11 @@ function forRollout(rollout: StatusRollout): Link[] {
         : [['rollout resume', 'resume', known]]
   const abort: Link[] = state === 'aborted' ? [] : [['rollout abort', 'abort', known]]
   const back: Link[] = isBack ? [] : [['rollout rollback', 'roll back', known]]
-  if (kind === 'command') return [...steer, ...abort]
-  return kind === 'os' ? [...steer, ...abort, ...back] : [...steer, ...back]
+  if (kind === 'command') return [...pauseOrResume, ...abort]
+  return kind === 'os' ? [...pauseOrResume, ...abort, ...back] : [...pauseOrResume, ...back]
 }
 
-/** Placeholders such as NODE stay empty in the form. */
+/** Turns the muster commands in a hint into links to prefilled forms. Placeholders such as NODE are left blank. */
 function inHint(hint: string): Link[] {
   const links = [...hint.matchAll(/`muster ([^`]+)`/g)].flatMap(([, line = '']) => {
     const words = line.split(' ')

@@ -1,4 +1,4 @@
-/** The actions of `muster dashboard`, which ask and check as their verbs do. */
+/** Defines the dashboard's actions, which use the same confirmations and checks as the matching CLI commands. */
 
 import { diffLines, effectLines, sendSettings } from '../../../cli/config/change-settings.ts'
 import { changesBetween } from '../../../cli/config/settings-diff.ts'
@@ -24,9 +24,9 @@ import { saveBackup, savedText } from '../../backups/cli/save.ts'
 export interface DashboardAction {
   readonly title: string
   readonly description: string
-  /** What the question depends on. */
+  /** The arguments that the user enters before the confirmation prompt is built. */
   readonly fields: readonly ActionField[]
-  /** Set with the answer. */
+  /** The checkboxes on the confirmation form, as a map from flag name to label. */
   readonly flags: Readonly<Record<string, string>>
   readonly takesReason: boolean
   prepare(given: URLSearchParams, options: CommandOptions, context: Context): Promise<PreparedAction>
@@ -41,7 +41,7 @@ export interface ActionField {
 
 export interface PreparedAction {
   readonly question: readonly string[]
-  carryOut(options: CommandOptions): Promise<string>
+  execute(options: CommandOptions): Promise<string>
 }
 
 const field = (name: string, label: string, kind: ActionField['kind'], isOptional = true): ActionField => ({
@@ -72,10 +72,10 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        // The form has the checkbox for the override, so the form must also open if a check cannot tell.
+        // The --allow-unchecked checkbox is on this form, so an inconclusive check must not prevent it from opening.
         await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
-      carryOut: (by) =>
+      execute: (by) =>
         confirmAndSend(
           command(words, chosen),
           null,
@@ -86,18 +86,18 @@ const actionOf = ({
   },
 })
 
-/** Whichever was rolled out last. */
-const rollback = (offer: DashboardAction): DashboardAction => ({
-  ...offer,
+/** Extends the rollback action to revert a settings change, if that was rolled out after the last OS upgrade. */
+const rollback = (action: DashboardAction): DashboardAction => ({
+  ...action,
   async prepare(given, options, context) {
-    const flags = new Set(Object.keys(offer.flags).filter((flag) => given.has(flag)))
+    const flags = new Set(Object.keys(action.flags).filter((flag) => given.has(flag)))
     const back = await settingsToRollBack(context.connect(options), flags)
-    if (back === null) return await offer.prepare(given, options, context)
+    if (back === null) return await action.prepare(given, options, context)
     const { current, wanted } = back
     const effects = await effectLines(current, wanted, { ...options, ...ROLLBACK }, context)
     return {
       question: [...diffLines(changesBetween(current, wanted)), ...effects],
-      carryOut: (by) =>
+      execute: (by) =>
         sendSettings(
           current,
           wanted,
@@ -119,7 +119,7 @@ const lockBreak: DashboardAction = {
       given.get('number') ?? undefined,
       await context.connect(options).status(),
     )
-    return { question: [question], carryOut: (by) => confirmAndSend(command, null, by, context) }
+    return { question: [question], execute: (by) => confirmAndSend(command, null, by, context) }
   },
 }
 
@@ -131,7 +131,7 @@ const snapshotSave: DashboardAction = {
   takesReason: false,
   prepare: async (given, _, context) => ({
     question: [],
-    carryOut: async (options) => savedText(await saveBackup(given.get('name') || null, options, context)),
+    execute: async (options) => savedText(await saveBackup(given.get('name') || null, options, context)),
   }),
 }
 
@@ -172,7 +172,7 @@ const upgrade: DashboardAction = {
     const message = await dryRun(planned, wanted, context)
     return {
       question: [...upgradeOrderLines(planned), message],
-      async carryOut(by) {
+      async execute(by) {
         const target = await resolveTarget(planned, wanted, context)
         return await confirmAndSend({ verb: 'upgrade', target, policy: planned.policy }, null, by, context)
       },
@@ -182,9 +182,9 @@ const upgrade: DashboardAction = {
 
 const actionsOf = (
   group: string,
-  offers: Readonly<Record<string, CommandSpec>>,
+  specs: Readonly<Record<string, CommandSpec>>,
 ): [string, DashboardAction][] =>
-  Object.entries(offers).map(([verb, offer]) => [`${group} ${verb}`, actionOf(offer)])
+  Object.entries(specs).map(([name, action]) => [`${group} ${name}`, actionOf(action)])
 
 export const DASHBOARD_ACTIONS: ReadonlyMap<string, DashboardAction> = new Map([
   ...actionsOf('node', NODE_COMMANDS),

@@ -1,8 +1,8 @@
 /**
- * Only the browser that opened the printed address may use `muster dashboard`.
+ * Restricts `muster dashboard` to the browser that opened the printed URL.
  *
- * - The address has a secret that works once, for a cookie (SameSite=Strict).
- * - Browsers send cookies to every port of a host. A random path keeps this one from other users' programs.
+ * - The URL contains a single-use secret, which is exchanged for a session cookie (SameSite=Strict).
+ * - Browsers send cookies to every port of a host. A random cookie path hides the cookie from other local servers.
  * - Any web site can point a name at 127.0.0.1 (DNS rebinding), so only loopback names are answered.
  * - Actions need a POST from this origin, with a CSRF token that only these forms have.
  */
@@ -17,15 +17,15 @@ import { addErrorPages, smallPage } from './layout.ts'
 
 export interface BrowserGuard {
   readonly routes: Hono
-  /** Random; all routes are below it. */
+  /** The random path prefix of all authenticated routes. */
   readonly path: string
-  /** Against CSRF, in each form. */
+  /** The CSRF token that every form includes. */
   readonly token: string
   address(port: number): string
 }
 
 const COOKIE = 'muster'
-const NAMES = ['127.0.0.1', 'localhost', '[::1]']
+const LOOPBACK_HOSTS = ['127.0.0.1', 'localhost', '[::1]']
 const BODY_MAX = 64 * 1024
 
 const random = (): string => randomBytes(24).toString('base64url')
@@ -42,7 +42,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   addErrorPages(routes, path)
   routes.use(headers)
   routes.use(async (context, next) => {
-    if (NAMES.includes(new URL(context.req.url).hostname)) return await next()
+    if (LOOPBACK_HOSTS.includes(new URL(context.req.url).hostname)) return await next()
     return context.html(refuse('Wrong address', 'This page only answers at 127.0.0.1.'), 421)
   })
   routes.get('/open/:secret', (context) => {
@@ -51,7 +51,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
     secret = random()
     setCookie(context, COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
     onOpened()
-    // A redirect would come from elsewhere, and a SameSite=Strict cookie would not be sent.
+    // Use a meta refresh, because a redirect can count as cross-site and would then omit the SameSite=Strict cookie.
     return context.html(
       html`<!doctype html><meta http-equiv="refresh" content="0;url=${path}/"><a href="${path}/">Continue</a>`,
     )
@@ -65,7 +65,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   })
   routes.use(csrf())
   routes.post('*', bodyLimit({ maxSize: BODY_MAX }), async (context, next) => {
-    // A clone, because the route reads the body as well.
+    // Clone the request, because the route handler also reads the body.
     const given = new URLSearchParams(await context.req.raw.clone().text()).get('token')
     if (isSame(given ?? '', token)) return await next()
     return context.html(refuse('Nothing was done', 'This page only takes commands from its own forms.'), 403)

@@ -1,11 +1,11 @@
 /**
- * One cluster in `muster dashboard`. Results have addresses of their own, so that reloading one does not repeat
- * the action.
+ * Serves the routes for one cluster in `muster dashboard`. The result of an action has its own URL, so that
+ * reloading the result does not repeat the action.
  *
- *     GET  BASE/                  the cluster
- *     GET  BASE/do/node-remove    the question of `muster node remove`, or a form for its arguments
- *     POST BASE/do/node-remove    carries it out
- *     GET  BASE/answers/ID        the result
+ *     GET  BASE/                  shows the cluster
+ *     GET  BASE/do/node-remove    asks for the arguments of `muster node remove`, then for confirmation
+ *     POST BASE/do/node-remove    runs the command
+ *     GET  BASE/answers/ID        shows the result
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -22,17 +22,17 @@ import { actionLinks, formPath } from './action-links.ts'
 import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
 import { addAssets, addErrorPages, errorHtml, smallPage } from './layout.ts'
 
-const ANSWERS_MAX = 64
-/** Most actions finish by then. */
-const AT_ONCE_MS = 2_000
+const RESULTS_MAX = 64
+/** How long a POST waits for its action to finish before it redirects to a progress page. */
+const RESULT_WAIT_MS = 2_000
 const ID = /^[0-9a-f-]{36}$/
 
 interface ActionResult {
   title: string
-  /** Null while it runs. */
+  /** Null while the action is running. */
   result: Html | null
 }
-/** By the form's ID: a double click does not act twice. */
+/** Action results by form ID, so that submitting a form twice runs its action only once. */
 export type ActionResults = Map<string, ActionResult>
 
 export interface ClusterPage {
@@ -41,7 +41,7 @@ export interface ClusterPage {
   readonly context: Context
   readonly options: SocketOption & Pick<CommandOptions, 'key'>
   readonly answers: ActionResults
-  /** Ctrl-C. */
+  /** Aborts when the user presses Ctrl-C. */
   readonly leaving: AbortSignal
 }
 
@@ -49,8 +49,8 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   const routes = new Hono()
   const context = abortedBy(site.context, leaving)
   const client = context.connect(options)
-  const frame = (title: string, body: Html, isUnderWay = false): Html =>
-    smallPage(title, base, body, isUnderWay)
+  const frame = (title: string, body: Html, isRunning = false): Html =>
+    smallPage(title, base, body, isRunning)
   addAssets(routes, base, STYLE, SCRIPT)
 
   routes.get(`${base}/`, async (request) => {
@@ -62,13 +62,15 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
     const path = `${base}/${formPath(words)}`
     routes.get(path, async (request) => {
       const given = new URL(request.req.url).searchParams
-      const lacks = action.fields.some(({ name, isOptional }) => !isOptional && !given.get(name)?.trim())
-      if (lacks)
+      const isIncomplete = action.fields.some(
+        ({ name, isOptional }) => !isOptional && !given.get(name)?.trim(),
+      )
+      if (isIncomplete)
         return request.html(
           frame(action.title, entryForm(action, given, path, (await client.status()).nodes)),
         )
       const prepared = await action.prepare(given, options, context)
-      return request.html(frame(action.title, questionForm(action, prepared, given, path, token)))
+      return request.html(frame(action.title, confirmationForm(action, prepared, given, path, token)))
     })
     routes.post(path, async (request) => {
       const given = new URLSearchParams(await request.req.text())
@@ -77,14 +79,14 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
       if (!answers.has(id)) {
         const answer: ActionResult = { title: action.title, result: null }
         answers.set(id, answer)
-        for (const old of [...answers.keys()].slice(0, -ANSWERS_MAX)) answers.delete(old)
-        await Promise.race([carryOut(action, given, answer), sleep(AT_ONCE_MS)])
+        for (const old of [...answers.keys()].slice(0, -RESULTS_MAX)) answers.delete(old)
+        await Promise.race([execute(action, given, answer), sleep(RESULT_WAIT_MS)])
       }
       return request.redirect(`${base}/answers/${id}`, 303)
     })
   }
 
-  async function carryOut(
+  async function execute(
     action: DashboardAction,
     given: URLSearchParams,
     answer: ActionResult,
@@ -93,7 +95,7 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
     let prepared: PreparedAction | null = null
     try {
       prepared = await action.prepare(given, options, context)
-      const message = await prepared.carryOut({ ...options, ...(why && { why }) })
+      const message = await prepared.execute({ ...options, ...(why && { why }) })
       answer.result = html`<p role="status">${plain(message)}</p>`
     } catch (error) {
       if (prepared === null) answer.title = 'Nothing was done'
@@ -133,8 +135,8 @@ function inputOf({ name, label, kind, isOptional }: ActionField, value: string |
 const checkbox = (name: string, label: string, isChosen: boolean): Html =>
   html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${label}</small></label>`
 
-/** Has the optional arguments too, if there was no entry form before. */
-const questionForm = (
+/** Renders the confirmation form. If the action has no required arguments, the form includes the optional ones. */
+const confirmationForm = (
   { description, fields, flags, takesReason }: DashboardAction,
   { question }: PreparedAction,
   given: URLSearchParams,

@@ -1,3 +1,4 @@
+/** Implements `muster dashboard`, which serves a private dashboard with action buttons on the loopback interface. */
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import type { Command } from 'commander'
@@ -46,7 +47,7 @@ export function addDashboard(program: Command, context: Context): void {
     .option('--port <number>', 'TCP, on 127.0.0.1 (default: any free one)')
     .option('--key <file>', "an operator's private key, to sign commands with")
     .addHelpText('after', HELP)
-    .action((options: Options, verb: Command) => page(options, verb.optsWithGlobals(), context))
+    .action((options: Options, command: Command) => page(options, command.optsWithGlobals(), context))
 }
 
 async function page(
@@ -100,7 +101,7 @@ function addClusters(
 ): void {
   const file = contextsPath(context.io)
   const answers: ActionResults = new Map()
-  /** Read anew for each request, because the file may change. */
+  /** Builds a cluster's routes. The contexts file is read on every request, because it can change at any time. */
   const clusterOf = (name: string): Hono | null => {
     const site = readContexts(file).all.get(name)
     if (site === undefined) return null

@@ -1,16 +1,16 @@
-/** Does `muster dashboard` begin with the list of clusters? */
+/** Decides whether `muster dashboard` starts with the list of clusters or with a single cluster. */
 import type { DaemonClient } from '../../../host/api/client.ts'
 
-/** @param current of `muster context use` */
+/** @param current the cluster selected with `muster context use`, if any */
 export async function showsClusterList(
-  known: number,
+  contextCount: number,
   current: string | null,
-  here: () => Pick<DaemonClient, 'status'>,
+  localDaemon: () => Pick<DaemonClient, 'status'>,
 ): Promise<boolean> {
-  if (current !== null) return known > 1
-  if (known === 0) return false
-  // On a member every verb asks its own cluster.
-  return await here()
+  if (current !== null) return contextCount > 1
+  if (contextCount === 0) return false
+  // If a local daemon responds, default to its cluster, as every other command does.
+  return await localDaemon()
     .status()
     .then(
       () => false,

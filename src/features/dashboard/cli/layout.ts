@@ -1,3 +1,4 @@
+/** Provides the HTML layout, static assets and error pages of `muster dashboard`. */
 import type { Hono } from 'hono'
 import { html } from 'hono/html'
 import { HTTPException } from 'hono/http-exception'
@@ -7,13 +8,13 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { Asset } from '../assets.ts'
 import type { Html } from '../render.ts'
 
-export const smallPage = (title: string, base: string | null, body: Html, isUnderWay = false): Html =>
+export const smallPage = (title: string, base: string | null, body: Html, isRunning = false): Html =>
   htmlDocument(
     title,
     base,
     html`${body}
 ${base === null ? '' : html`<p><a href="${base}/">Back</a></p>`}`,
-    isUnderWay ? 2 : null,
+    isRunning ? 2 : null,
   )
 
 export const htmlDocument = (
@@ -48,7 +49,7 @@ export function addAssets(routes: Hono, base: string, ...assets: readonly Asset[
 export function addErrorPages(routes: Hono, base: string): void {
   routes.notFound((request) => request.html(smallPage('There is no such page', base, html``), 404))
   routes.onError((error, request) => {
-    // The guard has its own pages.
+    // Errors from the CSRF and body-size middleware carry their own response.
     if (error instanceof HTTPException) return error.getResponse()
     return request.html(smallPage('This page cannot be shown', base, errorHtml(error)), 502)
   })

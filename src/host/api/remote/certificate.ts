@@ -1,4 +1,4 @@
-/** Ed25519 keys as certificates, which TLS requires. Each signs its own, and nothing else in it matters. */
+/** Wraps an Ed25519 key in a self-signed certificate for TLS. Peers check only the certificate's public key. */
 import { createPublicKey, type KeyObject } from 'node:crypto'
 
 export interface KeyCredentials {
@@ -9,7 +9,7 @@ export interface KeyCredentials {
 const ALGORITHM = { name: 'Ed25519' } as const
 
 export async function credentialsOf(key: KeyObject): Promise<KeyCredentials> {
-  // Commands for the local daemon need no certificate.
+  // Load the X.509 library on demand, because commands for the local daemon need no certificate.
   await import('reflect-metadata')
   const { X509CertificateGenerator } = await import('@peculiar/x509')
   const pkcs8 = key.export({ type: 'pkcs8', format: 'der' })
@@ -18,7 +18,7 @@ export async function credentialsOf(key: KeyObject): Promise<KeyCredentials> {
     {
       serialNumber: '01',
       name: 'CN=muster',
-      // Valid for ever (RFC 5280 §4.1.2.5), as machines boot with clocks of 1970.
+      // The certificate is valid at any date (RFC 5280 §4.1.2.5), because a machine's clock may start at 1970.
       notBefore: new Date(0),
       notAfter: new Date('9999-12-31T23:59:59Z'),
       signingAlgorithm: ALGORITHM,

@@ -1,6 +1,6 @@
 /**
- * Reaches a cluster from outside, by HTTPS to whichever member answers first. Both sides prove their keys
- * (certificate.ts), and unknown machines get no request.
+ * Sends API requests to a remote cluster over mutual TLS, using the first member that responds. No request is sent to a
+ * machine whose key does not belong to a known member.
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
@@ -19,7 +19,7 @@ import { sharedLookup } from './shared-lookup.ts'
 export interface MemberAddress {
   readonly host: string
   readonly port: number
-  /** The cluster's shared address, by its status. */
+  /** Set if the cluster's status reports this address as its shared address (virtual IP). */
   readonly isShared?: true
 }
 
@@ -28,29 +28,29 @@ export interface ClusterAccess {
   addresses(): readonly MemberAddress[]
   readonly credentials: Promise<KeyCredentials>
   isMember(id: NodeId): boolean
-  /** Also true if unknown. */
+  /** Returns true if the member is a server, or if its role is unknown. */
   isServer(id: NodeId): boolean
   reached(address: MemberAddress, id: NodeId): void
 }
 
-/** For an address that swallows packets. */
+/** The TCP connect timeout, for addresses that drop packets without responding. */
 const CONNECT_MS = 5_000
-/** It may be busy starting, and waits as long. */
+/** The TLS handshake timeout. It matches the server's, and allows for a member that is busy starting up. */
 const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
-/** The member does not know the key, or not yet. */
+/** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
-/** A member accepts more from one address before their keys are proved. */
+/** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
-/** A member accepts few more from one address, and twice the burst, for two commands. */
+/** The connection rate is just below the server's limit. The burst is half, so two commands can run at once. */
 const CONNECTIONS_PER_SECOND = 30
 const CONNECTIONS_BURST = 128
-/** With five servers behind a load balancer, one of a hundred commands still misses its member. */
-const TRIES_FOR_ONE = 20
+/** Attempts to reach one specific member through a load balancer. With five servers, all fail 1% of the time. */
+const SAME_MEMBER_ATTEMPTS = 20
 
 interface BoundMember {
   readonly id: NodeId
-  /** A load balancer or DNS name may lead to others, too. */
+  /** The address at which the member was reached. A load balancer or DNS name may also route it to other members. */
   readonly address: string
 }
 
@@ -131,11 +131,13 @@ async function reach(
   signal: AbortSignal,
 ): Promise<ReachedMember> {
   const found = new AbortController()
-  const ending = AbortSignal.any([signal, found.signal])
+  const cancel = AbortSignal.any([signal, found.signal])
   let before: Promise<unknown> = Promise.resolve()
   const tries = addresses.map((address, index) => {
-    const turn = Promise.race([before, sleep(index * STAGGER_MS, undefined, { signal: ending })])
-    const attempt = turn.catch(() => undefined).then(() => securedAgain(site, address, wanted, ending))
+    const mayStart = Promise.race([before, sleep(index * STAGGER_MS, undefined, { signal: cancel })])
+    const attempt = mayStart
+      .catch(() => undefined)
+      .then(() => connectWithRetry(site, address, wanted, cancel))
     before = attempt
     return attempt
   })
@@ -145,22 +147,26 @@ async function reach(
     return reached
   } catch (error) {
     signal.throwIfAborted()
-    throw unreached(site, wanted, error instanceof AggregateError ? error.errors : [error])
+    throw unreachableError(site, wanted, error instanceof AggregateError ? error.errors : [error])
   } finally {
     found.abort()
   }
 }
 
-/** Retries if another member answers at the wanted one's address. */
-async function securedAgain(
+/** Connects to an address, and retries if a load balancer routes the connection to the wrong member. */
+async function connectWithRetry(
   site: ClusterAccess,
   address: MemberAddress,
   wanted: WantedMember,
-  ending: AbortSignal,
+  cancel: AbortSignal,
 ): Promise<ReachedMember> {
-  for (let left = wanted.bound?.address === memberAddressText(address) ? TRIES_FOR_ONE : 1; ; left -= 1) {
+  for (
+    let left = wanted.bound?.address === memberAddressText(address) ? SAME_MEMBER_ATTEMPTS : 1;
+    ;
+    left -= 1
+  ) {
     try {
-      return await secured(site, await site.credentials, address, wanted, ending)
+      return await connectTls(site, await site.credentials, address, wanted, cancel)
     } catch (error) {
       if (left <= 1 || !(error instanceof AddressError && error.who === 'another')) throw error
     }
@@ -170,56 +176,56 @@ async function securedAgain(
 const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
 const contexts = new WeakMap<KeyCredentials, SecureContext>()
 
-/** OpenSSL parses the key once, not for each of a thousand clusters. */
+/** Caches the TLS context, so that OpenSSL parses a key only once even when it is used for many clusters. */
 function contextOf(credentials: KeyCredentials): SecureContext {
   const known = contexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
   contexts.set(credentials, known)
   return known
 }
 
-function secured(
+function connectTls(
   { isMember }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
   { bound, whyNot }: WantedMember,
-  ending: AbortSignal,
+  cancel: AbortSignal,
 ): Promise<ReachedMember> {
   return new Promise((resolve, reject) => {
-    if (ending.aborted) return reject(new AddressError(address, 'was not needed'))
-    // No CA signs these certificates: the key decides below.
+    if (cancel.aborted) return reject(new AddressError(address, 'was not needed'))
+    // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
     const options = { ...address, secureContext: contextOf(credentials), rejectUnauthorized: false } as const
     const socket = connect({ ...options, servername: '', ...BY_NAME })
     const fail = (why: string, who: AddressError['who'] = null): void => {
-      ending.removeEventListener('abort', leave)
+      cancel.removeEventListener('abort', leave)
       socket.destroy()
       reject(new AddressError(address, why, who))
     }
     const leave = (): void => fail('was not needed')
-    ending.addEventListener('abort', leave)
+    cancel.addEventListener('abort', leave)
     let timer: NodeJS.Timeout | undefined
     const wait = (ms: number): void => {
       clearTimeout(timer)
       timer = setTimeout(() => fail(`does not answer within ${ms / 1_000} s`), ms)
     }
-    // Node resolves only a few names at a time, so those of a hundred clusters wait for each other.
+    // Start the timeout after the DNS lookup, which can be queued behind the lookups for many other clusters.
     if (isIP(address.host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
     else wait(CONNECT_MS)
     socket.once('connect', () => wait(HANDSHAKE_MS))
     socket.once('close', () => clearTimeout(timer))
-    socket.on('error', (error: NodeJS.ErrnoException) => fail(wordsOf(error)))
+    socket.on('error', (error: NodeJS.ErrnoException) => fail(describeSocketError(error)))
     socket.once('secureConnect', () => {
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: it has another kind of key')
-      // Many sites use the same private addresses, so another site's own cluster may answer. That is no
-      // attack.
+      // An unknown key at the shared address is not reported as an attack. Many sites use the same private address, so
+      // another site's cluster may be responding.
       if (!isMember(id))
         return fail(`answers as ${id}, which is not a known member`, address.isShared ? null : 'stranger')
       if (bound !== null && id !== bound.id) return fail('is not the member that was asked before', 'another')
       const unwanted = whyNot(id)
       if (unwanted !== null) return fail(unwanted)
       clearTimeout(timer)
-      ending.removeEventListener('abort', leave)
+      cancel.removeEventListener('abort', leave)
       socket.setTimeout(0)
       socket.setKeepAlive(true, KEEP_ALIVE_MS)
       resolve({ address, id, socket })
@@ -227,7 +233,7 @@ function secured(
   })
 }
 
-/** After a few of these, a cut line is noticed while a log is followed. */
+/** The TCP keepalive delay. Keepalives detect a lost connection during a long stream, such as a followed log. */
 const KEEP_ALIVE_MS = 15_000
 
 class AddressError extends Error {
@@ -242,7 +248,7 @@ class AddressError extends Error {
   }
 }
 
-function wordsOf({ code, message }: NodeJS.ErrnoException): string {
+function describeSocketError({ code, message }: NodeJS.ErrnoException): string {
   switch (code) {
     case 'ECONNREFUSED':
       return 'refuses connections: nothing listens there'
@@ -259,9 +265,13 @@ function wordsOf({ code, message }: NodeJS.ErrnoException): string {
   }
 }
 
-function unreached({ name }: ClusterAccess, { bound }: WantedMember, faults: readonly unknown[]): Error {
-  const texts = faults.map(errorText)
-  const isStranger = faults.some((fault) => fault instanceof AddressError && fault.who === 'stranger')
+function unreachableError(
+  { name }: ClusterAccess,
+  { bound }: WantedMember,
+  errors: readonly unknown[],
+): Error {
+  const texts = errors.map(errorText)
+  const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
   if (isStranger) {
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
@@ -269,8 +279,8 @@ function unreached({ name }: ClusterAccess, { bound }: WantedMember, faults: rea
       'somebody may be intercepting the connection. Compare the ID with those of `muster node list --json` on a server; if it is right, run `muster context add` again',
     )
   }
-  const shared = faults.find(
-    (fault) => fault instanceof AddressError && fault.who === 'another' && fault.address === bound?.address,
+  const shared = errors.find(
+    (error) => error instanceof AddressError && error.who === 'another' && error.address === bound?.address,
   )
   if (shared !== undefined) {
     return new NoDaemonError(

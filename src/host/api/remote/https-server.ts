@@ -1,6 +1,6 @@
 /**
- * The HTTPS API for people outside the cluster (`muster --cluster NAME`). The TLS handshake proves the
- * client's key (certificate.ts), which the plan must name. Others are rejected before any request is read.
+ * Serves the HTTPS API for remote clients (`muster --cluster NAME`), using mutual TLS. A client whose key is not listed
+ * in the plan as an operator or reader is rejected before any request is read.
  */
 import type { Server as HttpServer } from 'node:http'
 import { createServer, isIPv6, type Server, type Socket } from 'node:net'
@@ -18,15 +18,15 @@ import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { KeyCredentials } from './certificate.ts'
 
 export interface RemoteSettings {
-  /** TCP; 0 disables it. */
+  /** The TCP port. 0 disables the remote API. */
   readonly port: number
-  /** This machine's IPs. The shared address needs no mention: it is served beside those of its card. */
+  /** The IPs to listen on. The shared address is added automatically if it is on the same network interface. */
   readonly listen: readonly string[]
 }
 
 export interface RemoteOptions extends RouteOptions, RemoteSettings {
   readonly credentials: KeyCredentials
-  /** How long a client may take for its handshake, and may then be silent before its request is whole. */
+  /** Override the TLS handshake timeout, and the idle timeout until the first request is complete. */
   readonly handshakeMs?: number
   readonly firstRequestMs?: number
   readonly log: WriteLog
@@ -38,22 +38,22 @@ export interface RemoteApi {
 }
 
 const RETRY_MS = 2_000
-/** Per client address, behind which there may be an office, or everybody. */
+/** The connection rate limit per client IP. It is generous, because many users may share a NAT or proxy. */
 const CONNECTIONS_PER_SECOND = 32
 const CONNECTIONS_BURST = 256
-/** Before the handshake is over, per client address and in total. */
-const UNPROVEN_OF_ONE = 64
-const UNPROVEN_OF_ALL = 256
-/** `muster events --all --follow` takes one per machine. */
-const OPEN_OF_KEY = 256
-/** The client waits as long (https-client.ts). */
+/** The maximum number of unauthenticated connections, per client IP and in total. */
+const HANDSHAKES_PER_IP = 64
+const HANDSHAKES_MAX = 256
+/** The connection limit per client key. `muster events --all --follow` opens one connection per machine. */
+const CONNECTIONS_PER_KEY = 256
+/** The TLS handshake timeout, which matches the client's timeout in https-client.ts. */
 const HANDSHAKE_MS = 15_000
-/** A computer that was switched off closes no connection. */
+/** The TCP keepalive delay. Keepalives detect clients that were switched off without closing their connections. */
 const KEEP_ALIVE_MS = 15_000
 const FIRST_REQUEST_MS = 10_000
-/** For the reason to arrive. */
+/** How long a rejected connection stays open, so that the client can receive the error response. */
 const REJECTION_MS = 1_000
-/** The plan may drop a connected key, and the shared address moves. */
+/** How often to check whether a connected client's key was removed, or the shared address has moved. */
 const RECHECK_MS = 500
 
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
@@ -77,14 +77,14 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     const id = key === undefined ? null : peerIdOf(key)
     const role = id === null ? null : roleOf(id)
     if (id === null || role === null) {
-      reject(socket, view.settings() === null ? NO_PLAN : STRANGER)
+      reject(socket, view.settings() === null ? NO_PLAN : UNKNOWN_KEY)
       return
     }
-    if ([...clients.values()].filter((client) => client.id === id).length >= OPEN_OF_KEY) {
+    if ([...clients.values()].filter((client) => client.id === id).length >= CONNECTIONS_PER_KEY) {
       reject(socket, TOO_MANY)
       return
     }
-    proven(socket)
+    markAuthenticated(socket)
     clients.set(socket, { id, role })
     socket.once('close', () => clients.delete(socket))
     socket.setTimeout(firstRequestMs, () => socket.destroy())
@@ -94,7 +94,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     each.on('request', (request) => {
       const { socket, headers } = request
       const hasBody = headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
-      // Answers may take hours, requests come at once.
+      // Disable the idle timeout once the request is complete, because the response may take hours.
       if (hasBody) request.once('end', () => socket.setTimeout(0))
       else socket.setTimeout(0)
     })
@@ -110,51 +110,52 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
       minVersion: 'TLSv1.3',
       handshakeTimeout: handshakeMs,
       requestCert: true,
-      // `admit` decides by the key.
+      // Client certificates are self-signed, so `admit` checks the public key instead.
       rejectUnauthorized: false,
     },
     admit,
   )
-  // Node leaves the connection open.
+  // Node does not close the connection after a failed handshake.
   secure.on('tlsClientError', (_, socket) => socket.destroy())
   const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
-  const unproven = new Map<Socket, string>()
+  const unauthenticated = new Map<Socket, string>()
   const accept = (socket: Socket): void => {
     const from = rateLimitKey(socket.remoteAddress ?? '')
-    const others = [...unproven.values()].filter((key) => key === from).length
-    const isTooMany = others >= UNPROVEN_OF_ONE || unproven.size >= UNPROVEN_OF_ALL
+    const others = [...unauthenticated.values()].filter((key) => key === from).length
+    const isTooMany = others >= HANDSHAKES_PER_IP || unauthenticated.size >= HANDSHAKES_MAX
     socket.on('error', () => undefined)
     if (isTooMany || !connections.take(from, performance.now())) {
       socket.destroy()
       return
     }
-    unproven.set(socket, from)
-    socket.once('close', () => unproven.delete(socket))
+    unauthenticated.set(socket, from)
+    socket.once('close', () => unauthenticated.delete(socket))
     secure.emit('connection', socket)
   }
-  const proven = ({ remoteAddress, remotePort }: TLSSocket): void => {
-    for (const socket of unproven.keys())
-      if (socket.remoteAddress === remoteAddress && socket.remotePort === remotePort) unproven.delete(socket)
+  const markAuthenticated = ({ remoteAddress, remotePort }: TLSSocket): void => {
+    for (const socket of unauthenticated.keys())
+      if (socket.remoteAddress === remoteAddress && socket.remotePort === remotePort)
+        unauthenticated.delete(socket)
   }
 
   const sharedAddress = (): string | null => view.settings()?.settings.address ?? null
   const servers = new Map<string, Server>()
-  const faults = new Map<string, string>()
+  const listenErrors = new Map<string, string>()
   const timers = new Set<NodeJS.Timeout>()
   const listenAt = (address: string): void => {
     const server = createServer({ keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }, accept)
     servers.set(address, server)
     server.once('listening', () => {
-      faults.delete(address)
+      listenErrors.delete(address)
       log('info', 'remote.opened', { address, port })
     })
     server.once('error', ({ code, message }: NodeJS.ErrnoException) => {
       // The machine has no IPv6.
       if (address === '::' && (code === 'EAFNOSUPPORT' || code === 'EADDRNOTAVAIL')) return
-      // `listen` names the shared address, and another server holds it.
+      // Failing to bind the shared address is expected while another server holds that address.
       const isAway = address === sharedAddress() && code === 'EADDRNOTAVAIL'
-      if (isAway) faults.delete(address)
-      else faults.set(address, code ?? message)
+      if (isAway) listenErrors.delete(address)
+      else listenErrors.set(address, code ?? message)
       const timer = setTimeout(() => {
         timers.delete(timer)
         if (servers.get(address) === server) listenAt(address)
@@ -174,54 +175,54 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     if (followed !== null) {
       servers.get(followed)?.close()
       servers.delete(followed)
-      faults.delete(followed)
+      listenErrors.delete(followed)
     }
     followed = next
     if (next !== null) listenAt(next)
   }
 
   return {
-    problems: () => [...faults].map(([address, code]) => unheard(address, port, code)),
+    problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
     async close() {
       clearInterval(recheck)
       for (const timer of timers) clearTimeout(timer)
       const closing = [...servers.values()].map(
         (server) => new Promise<void>((resolve) => server.close(() => resolve())),
       )
-      for (const socket of [...unproven.keys(), ...clients.keys()]) socket.destroy()
+      for (const socket of [...unauthenticated.keys(), ...clients.keys()]) socket.destroy()
       await Promise.all(closing)
     },
   }
 }
 
-/** Whether a network card has the address beside one of the others, none of which covers it. */
+/** Checks whether `address` shares a network interface with one of `others`, and still needs its own listener. */
 function isBesideOneOf(others: readonly string[], address: string): boolean {
   if (others.includes(address) || others.includes(isIPv6(address) ? '::' : '0.0.0.0')) return false
-  return Object.values(networkInterfaces()).some((card = []) => {
-    const own = card.map((each) => each.address)
+  return Object.values(networkInterfaces()).some((addresses = []) => {
+    const own = addresses.map((each) => each.address)
     return own.includes(address) && own.some((each) => others.includes(each))
   })
 }
 
 function reject(socket: TLSSocket, error: AccessDenied): void {
   const body = JSON.stringify({ error } satisfies ErrorDocument)
-  // 401 is for the key, not the request: the next member may know it.
+  // Status 401 tells the client to try another member, which may already know the key.
   const head = ['HTTP/1.1 401 Unauthorized', 'content-type: application/json', 'connection: close']
   socket.end([...head, `content-length: ${Buffer.byteLength(body)}`, '', body].join('\r\n'))
-  // A connection closed with unread data loses what it sent last.
+  // Discard the request, because closing a socket with unread data resets it and can drop the response.
   socket.resume()
   const timer = setTimeout(() => socket.destroy(), REJECTION_MS)
   socket.once('close', () => clearTimeout(timer))
 }
 
-const STRANGER: AccessDenied = {
+const UNKNOWN_KEY: AccessDenied = {
   code: 'MUSTER_E_API_KEY',
   message: 'this key belongs to no operator or reader of the cluster, or was removed',
   hint: '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
 }
 const TOO_MANY: AccessDenied = {
   code: 'MUSTER_E_API_TOO_OFTEN',
-  message: `this key already has ${OPEN_OF_KEY} open connections`,
+  message: `this key already has ${CONNECTIONS_PER_KEY} open connections`,
   hint: 'end some of the commands that use it',
 }
 const NO_PLAN: AccessDenied = {
@@ -230,7 +231,7 @@ const NO_PLAN: AccessDenied = {
   hint: 'try another machine, or wait; `muster status` there says what it is waiting for',
 }
 
-const unheard = (address: string, port: number, code: string): HostProblem => ({
+const listenProblem = (address: string, port: number, code: string): HostProblem => ({
   code: 'remote.address',
   severity: 'warning',
   message: `cannot listen for remote commands at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,

@@ -1,18 +1,18 @@
 /**
- * Resolves members' names. Node resolves two at a time, and the name of a machine that is off may take ten seconds. Three
- * requests for it would keep the names of the living waiting until each request has timed out, again and again.
+ * Shares one DNS lookup among concurrent connections to the same host. Node runs only two lookups at a time, and the
+ * name of a powered-off machine can take ten seconds, so duplicates would block the lookups of healthy members.
  */
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import type { LookupFunction } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** After this the last answer counts. If it is stale, the key of whoever answers shows that. */
-const PATIENCE_MS = 1_000
+/** A slower lookup falls back to the cached addresses. The TLS key check detects a stale address. */
+const CACHE_FALLBACK_MS = 1_000
 
 type Resolve = (name: string, hints: number) => Promise<LookupAddress[]>
 
-/** For connections with `autoSelectFamily`, which ask for all addresses. */
+/** Returns a lookup function that yields all addresses of a host, as sockets with `autoSelectFamily` expect. */
 export function sharedLookup(
   resolve: Resolve = (name, hints) => lookup(name, { all: true, hints }),
 ): LookupFunction {
@@ -26,7 +26,7 @@ export function sharedLookup(
       (addresses) => last.set(name, addresses),
       () => null,
     )
-    Promise.race([answer, ...(known ? [sleep(PATIENCE_MS, known, { ref: false })] : [])]).then(
+    Promise.race([answer, ...(known ? [sleep(CACHE_FALLBACK_MS, known, { ref: false })] : [])]).then(
       (addresses) => done(null, addresses),
       (error) => done(error, []),
     )

@@ -1,4 +1,4 @@
-/** This machine's health and that of the cluster's apps, for members that ask. */
+/** Computes the health of this machine and of the cluster's apps, in response to peer RPCs. */
 
 import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
@@ -17,10 +17,10 @@ import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
 import { readVolumes, readWorkloads } from './read-workloads.ts'
 
-/** All but `machine` throw an PeerCallError if this is no working Kubernetes server. */
+/** Every method except `machine` throws a PeerCallError unless this machine runs a working Kubernetes API server. */
 export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
-  /** @param isBrief only apps that are down need a reason */
+  /** @param isBrief true if the caller needs reasons only for apps that are down, which saves API calls */
   apps(isBrief: boolean): Promise<readonly AppHealth[]>
   remarks(): Promise<AppWarnings>
   volumes(): Promise<readonly Volume[]>
@@ -34,10 +34,10 @@ export interface LocalHealthOptions extends LocalControlPlane {
   settings(): KubernetesSettings | null
 }
 
-/** One reading serves all who ask at about the same time. */
-const KEPT_MIN_MS = 2_000
-/** It is kept this many times as long as it took, so a large cluster is read less often. */
-const KEPT_TIMES = 5
+/** The minimum time that workloads are cached, so that concurrent callers share one read of the API. */
+const CACHE_MIN_MS = 2_000
+/** Workloads are cached for this multiple of the time that reading took, so a large cluster is read less often. */
+const CACHE_FACTOR = 5
 
 export function localHealth({
   directory,
@@ -47,21 +47,21 @@ export function localHealth({
   volumeAges,
   ...own
 }: LocalHealthOptions): LocalHealth {
-  let kept: { readonly read: Promise<Workloads>; until: number } | null = null
+  let cache: { readonly read: Promise<Workloads>; until: number } | null = null
 
   const readAll = (): Promise<Workloads> => {
     const began = performance.now()
-    if (kept !== null && began < kept.until) return kept.read
+    if (cache !== null && began < cache.until) return cache.read
     const reading = {
       read: withApi(own, (api) => readWorkloads(api, false)),
       until: Number.POSITIVE_INFINITY,
     }
     const ended = (): void => {
       const now = performance.now()
-      reading.until = now + Math.max(KEPT_MIN_MS, KEPT_TIMES * (now - began))
+      reading.until = now + Math.max(CACHE_MIN_MS, CACHE_FACTOR * (now - began))
     }
     reading.read.then(ended, ended)
-    kept = reading
+    cache = reading
     return reading.read
   }
   const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())

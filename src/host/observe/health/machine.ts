@@ -1,9 +1,10 @@
+/** Measures this machine's CPU load, memory usage and disk usage. */
 import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os'
 import type { DiskHealth, MachineHealth } from '../../../core/status/health.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../base/files/mounts.ts'
 
-/** More would be pods' mounts, or a storage server's disks. */
+/** The maximum number of disks to report. Any further mounts usually belong to pods or to a storage server. */
 const DISKS_MAX = 16
 
 export async function machineHealth(directory: string): Promise<MachineHealth> {
@@ -18,8 +19,8 @@ export async function machineHealth(directory: string): Promise<MachineHealth> {
 }
 
 /**
- * Disks that can fill up: read-only images are always full, and on network file systems statfs blocks for
- * ever while their server is down.
+ * Returns the mount points whose usage is worth monitoring. Skips read-only images, which are always full, and network
+ * file systems, where statfs hangs while the server is down.
  */
 export function disksOf(mounts: readonly Mount[], directory: string): string[] {
   const needed = new Set([mountOf(mounts, '/'), mountOf(mounts, directory)])
@@ -27,22 +28,22 @@ export function disksOf(mounts: readonly Mount[], directory: string): string[] {
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
     const { isReadOnly, source, point } = mount
-    // Covered by another mount.
+    // The last condition skips a mount that another mount hides.
     if (isReadOnly || !(isDisk || needed.has(mount)) || mountOf(mounts, point) !== mount) continue
     if (!disks.has(source)) disks.set(source, point)
   }
   return [...disks.values()].slice(0, DISKS_MAX)
 }
 
-/** Whole disks before bind mounts of their directories. */
+/** Sorts mounts of whole file systems before bind mounts of their subdirectories. */
 const byDepth = (a: Mount, b: Mount): number =>
   a.root.length - b.root.length || a.point.length - b.point.length
 
-/** Without root's reserve, as in df. */
+/** Returns the used fraction of blocks or inodes, whichever is higher. Like df, it excludes reserved blocks. */
 async function usedOf(path: string): Promise<number | null> {
-  const said = await statfs(path).catch(() => null)
-  if (said === null || said.blocks === 0) return null
-  const { blocks, bfree, bavail, files, ffree } = said
+  const stats = await statfs(path).catch(() => null)
+  if (stats === null || stats.blocks === 0) return null
+  const { blocks, bfree, bavail, files, ffree } = stats
   const used = blocks - bfree
   // btrfs reports 0 inodes.
   return Math.max(used / Math.max(1, used + bavail), files === 0 ? 0 : 1 - ffree / files)

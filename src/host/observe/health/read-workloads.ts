@@ -1,4 +1,4 @@
-/** Reads the apps from Kubernetes: a fixed number of lists, however many apps there are. */
+/** Reads workloads from the Kubernetes API. The number of list calls does not depend on the number of apps. */
 
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { Placement, Workloads } from '../../../core/status/apps/workloads.ts'
@@ -15,7 +15,7 @@ import {
   workloadSchema,
 } from './workload-schemas.ts'
 
-/** @param isBrief leaves out the pods, unless Kubernetes itself counts none that is ready for some app */
+/** @param isBrief skips listing pods and nodes, unless some workload has no ready replica */
 export async function readWorkloads(api: Requests, isBrief: boolean): Promise<Workloads> {
   const readAt = Date.now()
   const [deployments, statefulSets, daemonSets, services, ingresses, classes] = await Promise.all([
@@ -58,9 +58,9 @@ async function readPlacement(api: Requests): Promise<Placement> {
   }
 }
 
-/** A pod that cannot mount a volume only says `ContainerCreating`. The cause is in an event. */
+/** Reads mount errors from events, because a pod that cannot mount a volume only reports `ContainerCreating`. */
 async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
-  // The apps are worth showing without this reason.
+  // Ignore a failure to list events: app health is still useful without the mount errors.
   const events = await listObjects(api, '/api/v1/events', eventSchema, {
     fieldSelector: 'reason=FailedMount',
   }).catch(() => [])

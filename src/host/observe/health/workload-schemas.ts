@@ -1,4 +1,4 @@
-/** The parts of Kubernetes' objects by which muster judges apps. Everything else is dropped as it is read. */
+/** Parses Kubernetes objects, and keeps only the fields that muster needs to determine app health. */
 import * as z from 'zod'
 import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
@@ -100,7 +100,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
 })
 
 function workloadKeyOf(namespace: string, { kind, name }: NonNullable<Pod['controller']>): string | null {
-  // A Deployment names its ReplicaSets after itself and a hash, which spares reading them.
+  // A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet.
   if (kind === 'ReplicaSet')
     return keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
   return kind === 'StatefulSet' || kind === 'DaemonSet' ? keyOf({ kind, namespace, name }) : null
@@ -188,7 +188,7 @@ export const ingressClassSchema: z.ZodType<IngressClass> = z
   }))
 
 const requirements = listOf(z.object({ key: z.string(), operator: z.string(), values: listOf(z.string()) }))
-/** The host name's label, a Node's name, and the labels of drivers for local disks, such as TopoLVM and OpenEBS. */
+/** Matches node affinity keys that identify a node: its name, its hostname label, or a TopoLVM or OpenEBS label. */
 const NAMES_A_NODE = /^metadata\.name$|\/(hostname|node|nodename|nodeid)$/
 
 export const persistentVolumeSchema: z.ZodType<Volume> = z
@@ -214,7 +214,7 @@ export const persistentVolumeSchema: z.ZodType<Volume> = z
     )
     return {
       name: metadata.name,
-      // A released volume still names its former claim, and another may have that name now.
+      // A Released volume still refers to its deleted claim, whose name a new claim may have reused.
       claim: spec.claimRef == null || status.phase === 'Released' ? null : fullName(spec.claimRef),
       machine: others.length === 0 ? machine : null,
       path: spec.local.path ?? spec.hostPath.path ?? null,

@@ -1,22 +1,20 @@
-/**
- * Counters for Prometheus, named after log events: `message.refused` becomes muster_message_refused_total.
- */
+/** Keeps Prometheus counters named after log events: `message.refused` becomes muster_message_refused_total. */
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import type { StateMetrics } from './state-metrics.ts'
 
 export type MetricLabels = Readonly<Record<string, string>>
 
 export interface Metrics {
-  /** Labels never come from a peer. */
+  /** Increments a counter. Label values must not come from a peer, whose input is untrusted. */
   count(name: string, labels?: MetricLabels): void
   value(name: string, labels?: MetricLabels): number
-  /** @param state null for counters only */
+  /** Renders the metrics in Prometheus' text format. If `state` is null, the cluster state metrics are omitted. */
   text(state: StateMetrics | null, onBug?: OnBug): Promise<string>
 }
 
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** The rest counts as `other`. */
+/** The maximum number of series per counter. Further label combinations are counted under `other`. */
 const SERIES_MAX = 64
 const COUNTERS_MAX = 512
 
@@ -32,7 +30,7 @@ export function createMetrics(): Metrics {
     const counter = counters.has(name) || counters.size < COUNTERS_MAX ? name : 'other'
     const all = counters.get(counter) ?? new Map<string, CounterSeries>()
     counters.set(counter, all)
-    const kept = all.has(keyOf(labels)) || all.size < SERIES_MAX ? labels : otherwise(labels)
+    const kept = all.has(keyOf(labels)) || all.size < SERIES_MAX ? labels : overflowLabels(labels)
     const series = all.get(keyOf(kept)) ?? { labels: kept, count: 0 }
     all.set(keyOf(kept), series)
     return series
@@ -44,7 +42,7 @@ export function createMetrics(): Metrics {
     },
     value: (name, labels = {}) => counters.get(name)?.get(keyOf(labels))?.count ?? 0,
     async text(state, onBug = rethrow) {
-      // Only when scraped, to save memory.
+      // Load prom-client on the first scrape, to save memory on machines that are never scraped.
       const { expose } = await import('./exposition.ts')
       return await expose(counters, state, onBug)
     },
@@ -53,5 +51,5 @@ export function createMetrics(): Metrics {
 
 const keyOf = (labels: MetricLabels): string => JSON.stringify(Object.entries(labels).sort())
 
-const otherwise = (labels: MetricLabels): MetricLabels =>
+const overflowLabels = (labels: MetricLabels): MetricLabels =>
   Object.fromEntries(Object.keys(labels).map((name) => [name, 'other']))

@@ -1,6 +1,6 @@
 /**
- * Prometheus metrics from status and mesh. `node` is the machine that a metric is about, Prometheus' own
- * `instance` the one that was scraped.
+ * Derives Prometheus metrics from the cluster status and the mesh traffic. The `node` label names the machine that a
+ * metric describes, while Prometheus' `instance` label names the machine that was scraped.
  */
 
 import { Counter, Gauge, type Registry } from 'prom-client'
@@ -37,11 +37,11 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {
   const { cluster, self, distribution } = status
-  const several = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
+  const labelledGauge = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
     new Gauge({ name, help, labelNames, registers: [registry] })
 
-  several('muster_build_info', 'Release of this daemon', ['version']).set({ version }, 1)
-  several('muster_node_info', 'This machine', ['node', 'network', 'role']).set(
+  labelledGauge('muster_build_info', 'Release of this daemon', ['version']).set({ version }, 1)
+  labelledGauge('muster_node_info', 'This machine', ['node', 'network', 'role']).set(
     { node: self.name, network: cluster.network, role: self.role },
     1,
   )
@@ -51,7 +51,9 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
   gauge(registry, 'muster_expect', 'Machines expected on the first day', cluster.expect)
   gauge(registry, 'muster_term', 'Term of the leader', cluster.term)
   if (cluster.planIndex !== null) gauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
-  const state = several('muster_cluster_state', '1 for the state of the cluster, 0 for all others', ['state'])
+  const state = labelledGauge('muster_cluster_state', '1 for the state of the cluster, 0 for all others', [
+    'state',
+  ])
   for (const name of CLUSTER_STATES) state.set({ state: name }, Number(cluster.state === name))
   gauge(
     registry,
@@ -59,10 +61,11 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
     'Whether the datastore is healthy',
     Number(distribution.healthy),
   )
-  const member = several('muster_datastore_member_healthy', 'Whether a member of the datastore is healthy', [
-    'node',
-    'voter',
-  ])
+  const member = labelledGauge(
+    'muster_datastore_member_healthy',
+    'Whether a member of the datastore is healthy',
+    ['node', 'voter'],
+  )
   for (const { name, voter, healthy } of distribution.members) {
     member.set({ node: name, voter: String(voter) }, Number(healthy))
   }

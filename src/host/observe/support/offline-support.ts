@@ -1,4 +1,4 @@
-/** A support archive's files from the disk, if no daemon runs. */
+/** Collects the files for a support archive directly from disk when the daemon is not running. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
@@ -28,7 +28,7 @@ export interface OfflineSupportOptions {
       readonly token: Token
     }
   readonly version: string
-  /** As files, by name, without their secrets. */
+  /** The contents of the configuration files by file name, with secrets removed. */
   readonly settings: Readonly<Record<string, string>>
 }
 
@@ -50,7 +50,7 @@ export async function* offlineSupportFiles(
     program: () => (kind === undefined ? null : programLogOf(kind, config)),
     secrets: async () => secrets,
   })
-  const looked = CHECK_NAMES.map(async (name) => ({
+  const checkResults = CHECK_NAMES.map(async (name) => ({
     name,
     about: '',
     problems: await runCheck(name, { ...config, cluster, mayServe: true }),
@@ -61,7 +61,10 @@ export async function* offlineSupportFiles(
     history: [],
     events: [],
     paths: () => ({}),
-    checks: async () => [...(await Promise.all(looked)), ...(await checkEnvironment({ cluster, peers: [] }))],
+    checks: async () => [
+      ...(await Promise.all(checkResults)),
+      ...(await checkEnvironment({ cluster, peers: [] })),
+    ],
     settings: () => settings,
     journal,
     censor: new Redactor(secrets),

@@ -1,7 +1,4 @@
-/**
- * A machine's files for a support archive, for somebody who cannot log in there. Trusts no source: removes
- * secrets from everything once more.
- */
+/** Produces a machine's diagnostic files for a support archive, with secrets redacted from every source. */
 import { readFileSync } from 'node:fs'
 import { arch, availableParallelism, freemem, release, totalmem, uptime } from 'node:os'
 import * as z from 'zod'
@@ -12,12 +9,12 @@ import type { LogLine } from '../journal/log-line.ts'
 import type { Redactor } from '../journal/redactor.ts'
 import type { CheckResult } from '../preflight/environment.ts'
 
-/** Some hours with a problem, in a few hundred kilobytes. */
+/** The number of lines per log. This covers several hours of an incident in a few hundred kilobytes. */
 const LINES = 5_000
-/** Escaped, a character may take six bytes. */
+/** The maximum number of characters per chunk. JSON escaping can expand each character to six bytes. */
 const PIECE_MAX = 8 * 1024
 
-/** One file's pieces are consecutive. */
+/** A chunk of a file in the support archive. The chunks of one file are sent consecutively. */
 export const pieceSchema = z.object({
   file: z.string().regex(/^[a-z0-9-]{1,32}\.(json|yaml|log)$/),
   text: z.string().max(PIECE_MAX),
@@ -50,9 +47,9 @@ export async function* supportFiles(
   yield* inPieces('checks.json', json(await parts.checks()))
   for (const [name, text] of Object.entries(parts.settings())) yield* inPieces(name, censor.redact(text))
   for (const part of ['muster', 'program'] as const) {
-    const wish: JournalQuery = { of: part, ageMs: null, lines: LINES, follow: false }
+    const query: JournalQuery = { of: part, ageMs: null, lines: LINES, follow: false }
     let text = ''
-    for await (const line of journal.read(wish, signal)) {
+    for await (const line of journal.read(query, signal)) {
       text += textOf(line)
       if (text.length < PIECE_MAX) continue
       yield* inPieces(`${part}.log`, text)
