@@ -19,7 +19,7 @@ import {
   itemsFromAnyServer,
   liveServers,
   type Members,
-} from '../../host/observe/health/ask-servers.ts'
+} from '../../host/net/rpc/collect.ts'
 import { APPS_MAX, appsAsked } from '../../host/observe/health/health-poller.ts'
 
 export interface OutageWatchOptions extends Members {

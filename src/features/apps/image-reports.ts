@@ -1,4 +1,4 @@
-import { itemsFrom, type Members } from '../../host/observe/health/ask-servers.ts'
+import { itemsFrom, type Members } from '../../host/net/rpc/collect.ts'
 import { type ImageReport, imageReportSchema } from './images/app-images.ts'
 
 const ASKED = {

@@ -4,7 +4,7 @@ import type { Plan } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { type MemberNetwork, streamsTo } from '../../host/net/p2p/connections/connect-soon.ts'
-import { sendRequest, viaPeer } from '../../host/net/p2p/streams/request-response.ts'
+import { sendRequest, viaPeer } from '../../host/net/rpc/exchange.ts'
 import { type DiskState, departureWarnings } from './core/lock-out.ts'
 import { STATE } from './disk-requests.ts'
 

@@ -1,7 +1,7 @@
 /** What members with encrypted disks ask each other. Other members lack these protocols. */
 import * as z from 'zod'
-import type { RequestType } from '../../host/net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
+import type { RequestType } from '../../host/net/rpc/exchange.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { diskReportSchema } from './core/lock-out.ts'
 

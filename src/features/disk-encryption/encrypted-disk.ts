@@ -11,12 +11,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { backOffMs, ControllerLoop } from '../../host/base/controller-loop.ts'
 import { type MemberNetwork, streamsTo } from '../../host/net/p2p/connections/connect-soon.ts'
-import {
-  type RequestType,
-  sendRequest,
-  serveMembers,
-  viaPeer,
-} from '../../host/net/p2p/streams/request-response.ts'
+import { type RequestType, sendRequest, serveMembers, viaPeer } from '../../host/net/rpc/exchange.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {

@@ -4,7 +4,7 @@ import type { MissingImage } from '../../core/status/apps/images.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
-import { itemsFrom, type Members } from '../../host/observe/health/ask-servers.ts'
+import { itemsFrom, type Members } from '../../host/net/rpc/collect.ts'
 import { MACHINE } from '../../host/observe/health/health-poller.ts'
 import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
 

@@ -10,7 +10,7 @@ import {
 } from '../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
-import type { Members } from '../../host/observe/health/ask-servers.ts'
+import type { Members } from '../../host/net/rpc/collect.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
 import { nextPull, type TriedPulls } from './core/image-pulls.ts'

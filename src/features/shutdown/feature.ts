@@ -13,8 +13,8 @@ import type { Backups } from '../backups/backups.ts'
 import { FACTORY_RESET_ROUTES } from '../factory-reset/api.ts'
 import type { FactoryReset } from '../factory-reset/factory-reset.ts'
 import { SHUTDOWN_ROUTES } from './api.ts'
+import { PowerRequests } from './peer-call.ts'
 import { powerSwitch } from './power-off.ts'
-import { PowerRequests } from './power-requests.ts'
 import { Shutdown } from './shutdown.ts'
 
 export function shutdownFeature(

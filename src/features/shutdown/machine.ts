@@ -4,8 +4,8 @@ import type { ShutdownHold, ShutdownRecord, Uptime } from '../../core/shutdown/o
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
+import type { PowerRequests } from './peer-call.ts'
 import type { PowerSwitch } from './power-off.ts'
-import type { PowerRequests } from './power-requests.ts'
 
 /** What a shutdown needs of its daemon. */
 export interface ShutdownMachine {

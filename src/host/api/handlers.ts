@@ -6,7 +6,7 @@
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { settingsAt } from '../../core/old-formats/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
-import { askVolumes } from '../observe/health/ask-servers.ts'
+import { askVolumes } from '../net/rpc/collect.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { logStream } from './log-stream.ts'

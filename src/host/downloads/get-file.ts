@@ -1,8 +1,8 @@
 /** Requests a file from a peer and receives it with flow control. */
 import type { NodeId } from '../../core/base/ids.ts'
-import { startRequest, viaPeer } from '../net/p2p/streams/request-response.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import { ProtocolViolation, type TypedStream } from '../net/p2p/streams/typed-stream.ts'
+import { startRequest, viaPeer } from '../net/rpc/exchange.ts'
 import type { BlockIndex } from './blocks/block-index.ts'
 import { fromBlocks } from './blocks/block-stream.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'

@@ -14,7 +14,6 @@ import { ipOf } from '../../host/net/p2p/addresses/addresses.ts'
 import { RELAYED_MAX } from '../../host/net/p2p/relay/relay-budget.ts'
 import { RELAY_PROTOCOL, type RelayTarget, relayStream } from '../../host/net/p2p/relay/relay-protocol.ts'
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
-import { streamLimits } from '../../host/net/p2p/streams/request-response.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import {
   OTHERS_MAX,
@@ -24,6 +23,7 @@ import {
   type RoomPlace,
   roomPlaceSchema,
 } from '../../host/net/rendezvous/protocol.ts'
+import { streamLimits } from '../../host/net/rpc/exchange.ts'
 import { PortObserver } from './port-observer.ts'
 import { type RelayQuota, RelayQuotas } from './quotas.ts'
 

@@ -16,7 +16,7 @@ import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-addres
 import { endpointAt } from '../mesh/nat-traversal/observed-endpoints.ts'
 import type { Network } from '../p2p/network.ts'
 import { relayRequest, textSchema } from '../p2p/relay/relay-requests.ts'
-import { startRequest, viaConnection } from '../p2p/streams/request-response.ts'
+import { startRequest, viaConnection } from '../rpc/exchange.ts'
 import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
 import type { RoomClient } from './room-client.ts'
 

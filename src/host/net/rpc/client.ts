@@ -1,6 +1,6 @@
 import type { NodeId } from '../../../core/base/ids.ts'
-import { startRequest, viaPeer } from '../p2p/streams/request-response.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
+import { startRequest, viaPeer } from './exchange.ts'
 import { PEER_CALLS, PeerCallError, type PeerRequest, replySchema } from './protocol.ts'
 
 export interface NamedMember {

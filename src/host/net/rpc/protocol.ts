@@ -6,8 +6,8 @@
 import * as z from 'zod'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { RequestType } from '../p2p/streams/request-response.ts'
 import { jsonCodec } from '../p2p/streams/typed-stream.ts'
+import type { RequestType } from './exchange.ts'
 
 const PROTOCOL = '/muster/inquiry/1'
 /** For following a few logs, beside a support archive. */

@@ -13,7 +13,7 @@ import {
   riskSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
-import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from './ask-servers.ts'
+import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from '../../net/rpc/collect.ts'
 
 export interface HealthPoller {
   look(): Promise<ClusterHealth>

@@ -2,7 +2,7 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import * as z from 'zod'
 import { relayRequest } from '../../p2p/relay/relay-requests.ts'
-import { respond, sendRequest, viaConnection } from '../../p2p/streams/request-response.ts'
+import { respond, sendRequest, viaConnection } from '../../rpc/exchange.ts'
 import { TICKET_BYTES } from './udp-relay-pings.ts'
 
 export const TICKET_REQUEST = relayRequest('/muster/lane/1')

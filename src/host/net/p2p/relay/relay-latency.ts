@@ -1,8 +1,8 @@
 /** Asks a candidate relay for its round-trip time to a peer, so that routes can be compared end to end. */
 import type { Connection } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
+import { respond, sendRequest, streamLimits, viaConnection } from '../../rpc/exchange.ts'
 import type { Connections } from '../connections/connections.ts'
-import { respond, sendRequest, streamLimits, viaConnection } from '../streams/request-response.ts'
 import type { Swarm } from '../swarm.ts'
 import { relayRequest } from './relay-requests.ts'
 

@@ -1,8 +1,8 @@
 /** Implements the relay protocol: the relay offers a stream to the target peer, then splices the encrypted streams. */
 import type { Connection, Stream } from '@libp2p/interface'
 import { asError } from '../../../base/as-error.ts'
+import { startRequest, viaConnection } from '../../rpc/exchange.ts'
 import { keepWindowSmall } from '../connections/yamux.ts'
-import { startRequest, viaConnection } from '../streams/request-response.ts'
 import { TypedStream } from '../streams/typed-stream.ts'
 import { RELAYED_MAX, type RelayShare } from './relay-budget.ts'
 import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'

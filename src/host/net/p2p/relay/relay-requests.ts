@@ -1,7 +1,7 @@
 /** Defines the format of requests to a relay: a peer name as the request, and a short string as the response. */
 import { peerIdFromString } from '@libp2p/peer-id'
 import * as z from 'zod'
-import type { RequestType } from '../streams/request-response.ts'
+import type { RequestType } from '../../rpc/exchange.ts'
 import { textCodec } from '../streams/typed-stream.ts'
 
 /** The timeout for a relay request. It includes the time that the relay needs to ask the target peer. */

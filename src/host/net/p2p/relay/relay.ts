@@ -19,9 +19,9 @@ import {
   requestTicket,
   TICKET_REQUEST,
 } from '../../mesh/nat-traversal/udp-relay-tickets.ts'
+import { streamLimits } from '../../rpc/exchange.ts'
 import type { PeerStore } from '../dialling/peer-store.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
-import { streamLimits } from '../streams/request-response.ts'
 import type { Swarm } from '../swarm.ts'
 import { RELAYED_MAX, RelayBudget } from './relay-budget.ts'
 import type { RelayNeighbours } from './relay-candidates.ts'

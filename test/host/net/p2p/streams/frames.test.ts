@@ -3,15 +3,11 @@ import { describe, expect, it } from 'vitest'
 import * as z from 'zod'
 import { FrameError, Frames } from '../../../../../src/host/net/p2p/streams/frames.ts'
 import {
-  type RequestType,
-  respond,
-  sendRequest,
-} from '../../../../../src/host/net/p2p/streams/request-response.ts'
-import {
   jsonCodec,
   ProtocolViolation,
   TypedStream,
 } from '../../../../../src/host/net/p2p/streams/typed-stream.ts'
+import { type RequestType, respond, sendRequest } from '../../../../../src/host/net/rpc/exchange.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const LIMITS = { frameBytesMax: 1_024 }

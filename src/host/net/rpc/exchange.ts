@@ -1,11 +1,11 @@
 /** Requests to other machines. Each type has its own protocol, so an older release refuses it at once. */
 import type { Connection, Stream } from '@libp2p/interface'
 import type * as z from 'zod'
-import type { NodeId } from '../../../../core/base/ids.ts'
-import { asError } from '../../../base/as-error.ts'
-import { KeyedRateLimits } from '../../../base/rate-limit.ts'
-import type { Streams } from './streams.ts'
-import { type MessageCodec, TypedStream } from './typed-stream.ts'
+import type { NodeId } from '../../../core/base/ids.ts'
+import { asError } from '../../base/as-error.ts'
+import { KeyedRateLimits } from '../../base/rate-limit.ts'
+import type { Streams } from '../p2p/streams/streams.ts'
+import { type MessageCodec, TypedStream } from '../p2p/streams/typed-stream.ts'
 
 export interface RequestType<Question, Answer> {
   readonly protocol: string

@@ -3,8 +3,8 @@
 import type * as z from 'zod'
 import { VOLUMES_MAX, type Volume, volumeSchema } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
-import type { AskPeer } from '../../net/rpc/peers.ts'
-import type { PeerRequest } from '../../net/rpc/protocol.ts'
+import type { AskPeer } from './peers.ts'
+import type { PeerRequest } from './protocol.ts'
 
 export interface Members {
   status(): StatusDocument

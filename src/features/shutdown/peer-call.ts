@@ -10,14 +10,9 @@ import { type Plan, resetMarkSchema } from '../../core/plan/plan.ts'
 import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { type MemberNetwork, streamsTo } from '../../host/net/p2p/connections/connect-soon.ts'
-import {
-  type RequestType,
-  sendRequest,
-  serveMembers,
-  viaPeer,
-} from '../../host/net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import { askMember, type NamedMember } from '../../host/net/rpc/client.ts'
+import { type RequestType, sendRequest, serveMembers, viaPeer } from '../../host/net/rpc/exchange.ts'
 import type { PeerRequest } from '../../host/net/rpc/protocol.ts'
 import { PeerCallError, peerCall } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from '../factory-reset/errors.ts'
