@@ -15,13 +15,12 @@ import { volumesFeature } from './volumes/feature.ts'
 
 export function startFeatures(context: FeatureContext): Feature[] {
   const backups = backupsFeature(context)
-  const factoryReset = factoryResetFeature(context)
-  const shutdown = shutdownFeature(context, backups, factoryReset)
+  const shutdown = shutdownFeature(context, backups)
   return [
     bundlesFeature(context),
     backups,
     diskEncryptionFeature(context),
-    factoryReset,
+    factoryResetFeature(context),
     shutdown,
     appsFeature(context),
     placementFeature(context, shutdown),

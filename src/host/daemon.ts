@@ -61,8 +61,9 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const core = startCore(base, ordered, checks)
     const parts = { ...ordered, driver: core.driver }
     startControllers(base, parts)
-    const view = viewOf(base, parts, startPeerCalls(base, parts).ask)
-    runFeatures(base, parts, view, startFeatures)
+    const peers = startPeerCalls(base, parts)
+    const view = viewOf(base, parts, peers.ask)
+    runFeatures(base, parts, view, peers, startFeatures)
 
     const api = await openApi(base, view)
     try {

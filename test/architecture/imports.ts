@@ -185,7 +185,7 @@ const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   alerts: ['shutdown'],
   dashboard: ['backups', 'volumes'],
   placement: ['shutdown'],
-  shutdown: ['backups', 'factory-reset'],
+  shutdown: ['backups'],
   volumes: ['backups'],
 }
 

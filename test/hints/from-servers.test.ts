@@ -27,7 +27,8 @@ const status = {
 
 async function asked(answers: Readonly<Record<string, unknown>>) {
   const names: string[] = []
-  const ask = async (name: string) => {
+  const ask = async (id: string | null) => {
+    const name = String(id)
     names.push(name)
     if (!(name in answers)) throw new Error('an older release')
     return (async function* () {

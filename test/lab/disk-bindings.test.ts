@@ -1,4 +1,5 @@
 /** Bindings in a LUKS2 file, by the real cryptsetup, clevis and tang. */
+
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -11,6 +12,7 @@ import { diskProblems } from '../../src/features/disk-encryption/core/lock-out.t
 import type { BackupServer } from '../../src/features/disk-encryption/core/unlock-servers.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { checkDisk, openByRecoveryKey, unlockWithServers } from '../../src/features/disk-encryption/unlock.ts'
+import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
@@ -58,7 +60,7 @@ async function startTang() {
 
 const binderFor = (tang: BackupServer[] | null) =>
   new Binder({
-    ...{ places, signal, log: () => undefined, tang: () => tang },
+    ...{ places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
     surroundings: () => ({ self: 'a', others: [], departed: [] }),
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })

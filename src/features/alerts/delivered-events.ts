@@ -1,36 +1,37 @@
-/** Asks other members which events the webhook already has, or it would get each from everybody. */
+/** Asks other members which events the webhook has already received, so that it does not get one copy per member. */
 import * as z from 'zod'
-import type { StatusDocument } from '../../core/status/status.ts'
-import type { Peers } from '../../host/net/rpc/peers.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { itemsFrom } from '../../host/net/rpc/collect.ts'
 
-/** Usually the leader or one of these has sent it. */
+/** The leader or another server has usually sent the event, so a few members are enough. */
 const ASKED_MAX = 6
-const ANSWER_MS = 5_000
+const IDS_MAX = 32
 const idSchema = z.string().max(256)
 
+/** The response lists those of the event IDs that the webhook has received. */
+export const DELIVERED_CALL = peerCall({
+  about: 'told',
+  request: z.object({ ids: z.array(idSchema).max(IDS_MAX).readonly() }),
+  item: idSchema,
+  itemsMax: IDS_MAX,
+  timeoutMs: 5_000,
+  isRoutine: true,
+})
+
+/** A failed call is ignored. At worst, the webhook then receives an event twice. */
 export async function deliveredByOthers(
-  { ask }: Pick<Peers, 'ask'>,
-  { self, nodes, cluster }: StatusDocument,
+  { ask, self, members, status }: FeatureContext,
   ids: readonly string[],
   ending: AbortSignal,
 ): Promise<ReadonlySet<string>> {
-  const rank = ({ id, role }: StatusDocument['nodes'][number]): number =>
-    id === cluster.leader ? 0 : role === 'server' ? 1 : 2
-  const asked = nodes
-    .filter(({ id, alive, role }) => id !== self.id && alive && role !== 'pending')
+  const { leader } = status().cluster
+  const rank = ({ id, role }: ClusterMember): number => (id === leader ? 0 : role === 'server' ? 1 : 2)
+  const responses = members()
+    .filter(({ id, alive }) => id !== self && alive)
     .sort((a, b) => rank(a) - rank(b))
     .slice(0, ASKED_MAX)
-  const told = new Set<string>()
-  const signal = AbortSignal.any([ending, AbortSignal.timeout(ANSWER_MS)])
-  const question = { about: 'told', ids } as const
-  await Promise.all(
-    asked.map(async ({ id }) => {
-      try {
-        for await (const item of await ask(id, question, signal)) told.add(idSchema.parse(item))
-      } catch {
-        // At worst the webhook gets it twice.
-      }
-    }),
-  )
-  return told
+    .map(async ({ id }) => (await itemsFrom(ask, id, DELIVERED_CALL, { ids }, ending)) ?? [])
+  return new Set((await Promise.all(responses)).flat())
 }

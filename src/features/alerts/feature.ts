@@ -7,14 +7,20 @@ import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { BoundRoute } from '../../host/api/routing.ts'
 import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
-import { peerCall } from '../../host/net/rpc/protocol.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
 import { EVENT_ROUTES } from './api.ts'
-import { deliveredByOthers } from './delivered-events.ts'
+import { DELIVERED_CALL, deliveredByOthers } from './delivered-events.ts'
 import type { EventDelivery } from './delivery.ts'
 import { startEventDelivery } from './delivery.ts'
-import { startOutageWatch } from './outage-watch.ts'
+import { OUTAGES_CALL, startOutageWatch } from './outage-watch.ts'
+
+const EVENTS_CALL = peerCall({
+  about: 'events',
+  request: z.object({ follow: z.boolean(), apps: z.boolean().optional() }),
+  item: z.unknown(),
+})
 
 export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
   const { config, status, origin } = context
@@ -25,7 +31,7 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
     webhook: config.events && { ...config.events, origin },
     outages: (): readonly Outage[] => watch.outages(),
     isQuiet: () => shutdown.isQuiet('machines'),
-    deliveredByOthers: (ids, signal) => deliveredByOthers(context, status(), ids, signal),
+    deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
   })
   const watch = startOutageWatch({
     ...context,
@@ -37,17 +43,10 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
     problems: delivery.problems,
     routes: eventRoutes(context.ask, delivery.test),
     peerCalls: [
-      peerCall('events', { follow: z.boolean() }, {}, ({ follow }, signal) =>
-        eventsOf(delivery, follow, signal),
-      ),
-      // Returns those of the event IDs that the webhook has already received.
-      peerCall('told', { ids: z.array(z.string().max(256)).max(32) }, { isRoutine: true }, ({ ids }) =>
-        delivery.delivered(ids),
-      ),
+      handleCall(EVENTS_CALL, ({ follow }, signal) => eventsOf(delivery, follow, signal)),
+      handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
       // A caller without `risks` would mistake a risk for an outage. @until 15
-      peerCall('outages', { risks: z.boolean().optional() }, { isRoutine: true }, ({ risks }) =>
-        watch.outages().filter(({ isRisk }) => risks || !isRisk),
-      ),
+      handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
     // Only servers watch apps. App names are omitted, because the metrics need no authentication.
     metrics() {
@@ -62,7 +61,7 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
 export const eventRoutes = (ask: AskPeer, test: () => Promise<CommandAnswer>): BoundRoute[] =>
   bindRoutes(EVENT_ROUTES, {
     clusterEvents: ({ node, follow, apps }, signal) =>
-      jsonLines(ask(node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal)),
+      jsonLines(ask(node, EVENTS_CALL, { follow: follow === '1', apps: apps === '1' }, signal)),
     testEvent: () => test(),
   })
 

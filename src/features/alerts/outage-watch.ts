@@ -1,5 +1,6 @@
 /** Follows the apps' outages on servers: the leader looks at the apps, and the others copy what it has found. */
 
+import * as z from 'zod'
 import { type RiskState, watchRisks } from '../../core/status/apps/lasting-risks.ts'
 import {
   mergeOutages,
@@ -9,27 +10,20 @@ import {
   outageStateOf,
   watchApps,
 } from '../../core/status/apps/outages.ts'
-import { isUnreachableMember } from '../../core/status/apps/workloads.ts'
-import type { OnBug } from '../../core/status/guard.ts'
 import { hasKubernetes } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import {
-  type Asked,
-  itemsFrom,
-  itemsFromAnyServer,
-  liveServers,
-  type Members,
-} from '../../host/net/rpc/collect.ts'
-import { APPS_MAX, appsAsked } from '../../host/observe/health/health-poller.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { firstResponse, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
+import { APPS_CALL, APPS_MAX } from '../../host/observe/health/health-poller.ts'
 
-export interface OutageWatchOptions extends Members {
+export interface OutageWatchOptions
+  extends Pick<FeatureContext, 'status' | 'members' | 'ask' | 'clock' | 'onBug'> {
   /** From before this daemon started. */
   readonly stored: readonly Outage[]
   /** Around a shutdown, when apps are meant to be down. */
   readonly isQuiet?: () => boolean
-  readonly onBug: OnBug
   readonly lookMs?: number
-  readonly now?: () => number
 }
 
 export interface OutageWatch {
@@ -46,15 +40,17 @@ const REST_MAX_MS = 60_000
 /** Only a look that reads the pods shows what is at risk. */
 const FULL_LOOK_MS = 60_000
 
-const OUTAGES: Asked<Outage> = {
-  question: { about: 'outages', risks: true },
+export const OUTAGES_CALL = peerCall({
+  about: 'outages',
+  request: z.object({ risks: z.boolean().optional() }),
   item: outageSchema,
   itemsMax: OUTAGES_MAX,
-  answerMs: 5_000,
-}
+  timeoutMs: 5_000,
+  isRoutine: true,
+})
 
 export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
-  const { status, stored, onBug, lookMs = LOOK_MS, now = Date.now } = options
+  const { status, members, ask, clock, stored, onBug, lookMs = LOOK_MS } = options
   let state = outageStateOf(stored)
   let untold: RiskState['untold'] = new Map()
   let fullAt = 0
@@ -67,8 +63,10 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
     const seen = status()
     if (ledTerm !== seen.cluster.term) {
       // This server may have been off while another one told of an outage.
-      const others = liveServers(seen).filter((id) => id !== seen.self.id)
-      const theirs = await Promise.all(others.map((id) => itemsFrom(options, id, OUTAGES, ending)))
+      const others = liveServers(members(), { except: seen.self.id })
+      const theirs = await Promise.all(
+        others.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, ending)),
+      )
       state = outageStateOf(mergeOutages([...state.outages, ...theirs.flatMap((each) => each ?? [])]))
       untold = new Map()
       ledTerm = seen.cluster.term
@@ -78,26 +76,28 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       untold = new Map()
       return
     }
-    const isFull = Math.abs(now() - fullAt) >= FULL_LOOK_MS
-    const began = performance.now()
-    const apps = await itemsFromAnyServer(options, appsAsked(!isFull), ending)
+    const isFull = Math.abs(clock.now() - fullAt) >= FULL_LOOK_MS
+    const began = clock.monotonic()
+    const apps = await firstResponse(liveServers(members(), { first: seen.self.id }), (id) =>
+      itemsFrom(ask, id, APPS_CALL, { brief: !isFull }, ending),
+    )
     // Kubernetes does not answer while etcd elects a leader, which is just when apps go down. Their time runs on.
     if (apps === null) {
       state = { ...state, mending: new Map() }
       return
     }
-    tookMs = [performance.now() - began, ...tookMs.slice(0, -1)]
+    tookMs = [clock.monotonic() - began, ...tookMs.slice(0, -1)]
     const found = { apps, isWhole: apps.length < APPS_MAX }
-    state = watchApps(state, found, status(), now())
+    state = watchApps(state, found, status(), clock.now())
     if (!isFull) return
-    const risks = watchRisks({ outages: state.outages, untold }, found, status(), now())
+    const risks = watchRisks({ outages: state.outages, untold }, found, status(), clock.now())
     state = { ...state, outages: risks.outages }
     untold = risks.untold
-    fullAt = now()
+    fullAt = clock.now()
   }
 
   const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
-    const theirs = await itemsFrom(options, leader, OUTAGES, ending)
+    const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
     if (theirs === null) return
     // A new leader may not have collected the outages yet, so the first answer of a term drops none.
     const { term } = status().cluster
@@ -113,7 +113,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       if (self.role !== 'server') state = outageStateOf([])
       if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return lookMs
       await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
-      const isUrgent = state.suspects.size > 0 || seen.nodes.some(isUnreachableMember)
+      const isUrgent = state.suspects.size > 0 || members().some(({ alive }) => !alive)
       return Math.max(
         lookMs,
         Math.min(REST_MAX_MS, (isUrgent ? URGENT_TIMES : REST_TIMES) * Math.min(...tookMs)),

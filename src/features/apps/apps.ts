@@ -8,16 +8,15 @@ import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
-import type { WriteLog } from '../../host/base/log/log.ts'
+import { artefactSchema } from '../../core/file-sources.ts'
+import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
-import {
-  type LocalControlPlane,
-  leadsControlPlane,
-  runsControlPlane,
-  withOwnApi,
-} from '../../host/distribution/control-plane.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { leadsControlPlane, runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
-import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
+import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
+import { firstResponse, itemFrom, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import {
   ALL_APPS,
@@ -35,29 +34,19 @@ import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
 
-export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'now'> {
-  manifests(): readonly PlannedManifest[]
-  readonly ask: AskPeer
-  withoutSecrets(text: string): string
-  readonly log: WriteLog
-}
+export type AppsOptions = FeatureContext & Omit<ReadBackOptions, 'now'>
 
 export interface Apps {
   /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
   list(withObjects: boolean, checked?: string): Promise<AppReport[]>
-  /** This server's answer to another member. @throws PeerCallError if it cannot know */
-  answer(withObjects: boolean, checked?: string): AsyncIterable<AppsItem>
   /** Has Kubernetes apply a text that it has already. Returns false unless this is a server. */
   applyAgain(app: PlannedManifest): Promise<boolean>
-  /** This server's part in that. */
-  applyAgainHere(app: PlannedManifest): void
   /**
    * Whether Kubernetes has objects of an app that is not in the plan, as after the restore of a backup without
    * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
    */
   hasLeftovers(name: string): Promise<boolean>
-  /** The same for another member. @throws PeerCallError if this server cannot know */
-  answerLeftovers(name: string): Promise<boolean>
+  readonly peerCalls: readonly PeerCallHandler[]
   problems(): HostProblem[]
   stop(): void
 }
@@ -74,10 +63,29 @@ const POLL_MS = 5_000
 const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
 /** Servers answer one question a second from each member. */
 const ASK_AGAIN_MS = 1_500
-const ANSWER_MS = { states: 8_000, objects: 100_000 } as const
+const OBJECTS_TIMEOUT_MS = 100_000
 /** A list does not wait longer for a look that is under way. */
 const LIST_WAIT_MS = 3_000
 const ITEMS_MAX = 50_000
+
+const LIST_CALL = peerCall({
+  about: 'manifests',
+  request: z.object({ objects: z.boolean(), checked: z.string().max(253).optional() }),
+  item: itemSchema,
+  itemsMax: ITEMS_MAX + 1,
+  isRoutine: true,
+})
+const APPLY_AGAIN_CALL = peerCall({
+  about: 'apply-again',
+  request: z.object({ name: fileNameSchema, sha256: artefactSchema.shape.sha256 }),
+  item: z.never(),
+  isForServers: true,
+})
+const LEFTOVERS_CALL = peerCall({
+  about: 'leftovers',
+  request: z.object({ name: fileNameSchema }),
+  item: leftoversSchema,
+})
 
 const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
 
@@ -89,8 +97,9 @@ const noApiHere = (): PeerCallError =>
   )
 
 export function startApps(options: AppsOptions): Apps {
-  const { manifests, status } = options
-  const readBack = new ReadBack({ ...options, now: () => performance.now() })
+  const { self, driver, members, status, ask, clock } = options
+  const manifests = (): readonly PlannedManifest[] => driver.settings()?.settings.k3s?.manifests ?? []
+  const readBack = new ReadBack({ ...options, now: clock.monotonic })
   let known: readonly AppState[] = []
   let askedAt = Number.NEGATIVE_INFINITY
   let looking: Promise<void> | null = null
@@ -129,44 +138,25 @@ export function startApps(options: AppsOptions): Apps {
     }
   }
 
-  const otherServers = (): string[] => {
-    const { self, nodes, cluster } = status()
-    return nodes
-      .filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
-      .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
-      .map(({ id }) => id)
-  }
+  const otherServers = (): string[] =>
+    liveServers(members(), { first: status().cluster.leader, except: self })
 
   const answerLeftovers = (name: string): Promise<boolean> =>
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
   const askLeftovers = async (name: string): Promise<boolean> => {
     // The question for the list of apps may have used up this member's turn.
-    await sleep(ASK_AGAIN_MS)
-    for (const id of otherServers()) {
-      const said = await options
-        .ask(id, { about: 'leftovers', name }, AbortSignal.timeout(ANSWER_MS.states))
-        .then(async (items) => leftoversSchema.parse((await Array.fromAsync(items))[0]))
-        .catch(() => null)
-      if (said !== null) return said.hasLeftovers
-    }
-    return false
+    await clock.sleep(ASK_AGAIN_MS)
+    const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
+    return found?.hasLeftovers ?? false
   }
 
   /** Returns null if no server answers. */
   const askServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
-    for (const id of otherServers()) {
-      const signal = AbortSignal.timeout(
-        objects || checked !== undefined ? ANSWER_MS.objects : ANSWER_MS.states,
-      )
-      const said = await options
-        .ask(id, { about: 'manifests', objects, checked }, signal)
-        .then(reportsOf)
-        .catch(() => null)
-      // A truncated answer ends like a complete one.
-      if (said !== null && !signal.aborted) return said
-    }
-    return null
+    const call =
+      objects || checked !== undefined ? { ...LIST_CALL, timeoutMs: OBJECTS_TIMEOUT_MS } : LIST_CALL
+    const items = await firstResponse(otherServers(), (id) => itemsFrom(ask, id, call, { objects, checked }))
+    return items === null || items.length > ITEMS_MAX ? null : reportsOf(items)
   }
 
   const lookOnce = async (isWanted: boolean): Promise<void> => {
@@ -175,8 +165,8 @@ export function startApps(options: AppsOptions): Apps {
     if (runsControlPlane(options)) return await readHere()
     const isOpen = states().some(({ state }) => state !== 'applied')
     const everyMs = isWanted ? ASK_AGAIN_MS : isOpen ? ASK_MS.open : ASK_MS.applied
-    if (manifests().length === 0 || performance.now() - askedAt < everyMs) return
-    askedAt = performance.now()
+    if (manifests().length === 0 || clock.monotonic() - askedAt < everyMs) return
+    askedAt = clock.monotonic()
     known = (await askServers(false))?.map(({ objects: _, ...app }) => app) ?? known
   }
 
@@ -232,42 +222,41 @@ export function startApps(options: AppsOptions): Apps {
         }
       })
     },
-    async *answer(withObjects, checked) {
-      if (!withObjects && !runsControlPlane(options)) throw noApiHere()
-      if (runsControlPlane(options)) await lookBriefly()
-      readBack.follow(manifests())
-      for (const app of states()) {
-        const { objects, strays = [] } = await reportHere(app, withObjects, checked)
-        yield { app, hasObjects: objects !== null }
-        for (const object of objects ?? []) yield { object }
-        for (const stray of strays) yield { stray }
-      }
-    },
-    applyAgainHere,
+    peerCalls: [
+      handleCall(LIST_CALL, async function* ({ objects: withObjects, checked }): AsyncGenerator<AppsItem> {
+        if (!withObjects && !runsControlPlane(options)) throw noApiHere()
+        if (runsControlPlane(options)) await lookBriefly()
+        readBack.follow(manifests())
+        for (const app of states()) {
+          const { objects, strays = [] } = await reportHere(app, withObjects, checked)
+          yield { app, hasObjects: objects !== null }
+          for (const object of objects ?? []) yield { object }
+          for (const stray of strays) yield { stray }
+        }
+      }),
+      handleCall(APPLY_AGAIN_CALL, (app) => {
+        applyAgainHere(app)
+        return []
+      }),
+      handleCall(LEFTOVERS_CALL, async ({ name }) => [{ hasLeftovers: await answerLeftovers(name) }]),
+    ],
     async applyAgain({ name, sha256 }) {
       if (!isServer()) return false
       applyAgainHere({ name, sha256 })
       // Every k3s server applies its own files, but of k0s' controllers only one, which k0s chooses.
       const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
-      const question = { about: 'apply-again', name, sha256 } as const
-      const tell = async (id: string): Promise<unknown> =>
-        Array.fromAsync(await options.ask(id, question, AbortSignal.timeout(ANSWER_MS.states)))
-      await Promise.allSettled(others.map(tell))
+      await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true
     },
-    answerLeftovers,
     hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
     problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
     stop: pollEvery(POLL_MS, () => void look(false)),
   }
 }
 
-async function reportsOf(items: AsyncIterable<unknown>): Promise<AppReport[]> {
+function reportsOf(items: readonly AppsItem[]): AppReport[] {
   const apps: (AppState & { objects: AppObject[] | null; strays?: Stray[] })[] = []
-  let count = 0
-  for await (const given of items) {
-    if (++count > ITEMS_MAX) throw new Error('the answer is too long')
-    const item = itemSchema.parse(given)
+  for (const item of items) {
     if ('app' in item) apps.push({ ...item.app, objects: item.hasObjects ? [] : null })
     const app = apps.at(-1)
     if ('object' in item) app?.objects?.push(item.object)

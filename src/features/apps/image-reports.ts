@@ -1,21 +1,29 @@
-import { itemsFrom, type Members } from '../../host/net/rpc/collect.ts'
-import { type ImageReport, imageReportSchema } from './images/app-images.ts'
+/** Collects which app images each machine has imported. */
 
-const ASKED = {
-  question: { about: 'app-images' },
+import * as z from 'zod'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import type { ImageReport } from './images/app-images.ts'
+import { imageReportSchema } from './images/app-images.ts'
+
+export const IMAGES_CALL = peerCall({
+  about: 'app-images',
+  request: z.object({}),
   item: imageReportSchema,
-  itemsMax: 1,
-  answerMs: 8_000,
-} as const
-/** In a larger cluster these stand for all. Pods on the others wait for their image. */
+  isRoutine: true,
+})
+/** In a larger cluster only this many machines are asked. Pods on the other machines wait for their image. */
 const MACHINES_MAX = 32
 
-/** Asks the living members which images of apps they have. The report is null of one that does not answer. */
-export function imageReports(members: Members): Promise<{ name: string; report: ImageReport | null }[]> {
-  const living = members.status().nodes.filter(({ role, alive }) => role !== 'pending' && alive)
-  return Promise.all(
-    living
-      .slice(0, MACHINES_MAX)
-      .map(async ({ id, name }) => ({ name, report: (await itemsFrom(members, id, ASKED))?.[0] ?? null })),
-  )
+/** Asks the reachable members. The report is null if a member does not respond. */
+export function imageReports({
+  members,
+  ask,
+}: FeatureContext): Promise<{ name: string; report: ImageReport | null }[]> {
+  const reports = members()
+    .filter(({ alive }) => alive)
+    .slice(0, MACHINES_MAX)
+    .map(async ({ id, name }) => ({ name, report: await itemFrom(ask, id, IMAGES_CALL, {}) }))
+  return Promise.all(reports)
 }

@@ -163,10 +163,10 @@ export class BackupPeer implements BackupSource {
   async #ask(
     file: string,
     from: number | null,
-    answerMs: number,
+    timeoutMs: number,
     signal: AbortSignal,
   ): Promise<FileResponse> {
-    const to = { peer: this.id, protocol: PROTOCOL, answerMs }
+    const to = { peer: this.id, protocol: PROTOCOL, timeoutMs }
     try {
       return await getFile(this.#streams, to, { file, from, others: 1 }, new ByteRateLimit(null), signal)
     } catch (error) {

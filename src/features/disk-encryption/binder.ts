@@ -1,6 +1,8 @@
 /** Brings this machine's bindings to what features/disk-encryption/core/unlock-servers.ts wants. Nothing is stored that has not just worked. */
+
 import { readFile } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
+import type { Clock } from '../../host/base/clock.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Clevis, type Offer } from './clevis.ts'
@@ -24,6 +26,7 @@ export interface BinderOptions {
   tang(): readonly BackupServer[] | null
   askOffer(id: string): Promise<Offer>
   readonly signal: AbortSignal
+  readonly clock: Clock
   readonly log: WriteLog
 }
 
@@ -84,7 +87,7 @@ export class Binder {
   }
 
   #isFresh(jwe: string): boolean {
-    return performance.now() - (this.#heldAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < TRIAL_MS
+    return this.#options.clock.monotonic() - (this.#heldAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < TRIAL_MS
   }
 
   /** By the passphrase that the recovery key would give. */
@@ -92,7 +95,7 @@ export class Binder {
     if (this.#isFresh(jwe)) return true
     try {
       await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.places.passphrase, 'utf8'), null)
-      this.#heldAt.set(jwe, performance.now())
+      this.#heldAt.set(jwe, this.#options.clock.monotonic())
       return true
     } catch {
       return false
@@ -106,7 +109,7 @@ export class Binder {
       if (isFresh && !isTang(keeper)) return void (await this.#clevis.find(key))
       if (isFresh && (await this.#clevis.offerOf(keeper)).key === key) return
       await this.#luks.open(slot, await this.#clevis.decrypt(binding), null)
-      this.#heldAt.set(jwe, performance.now())
+      this.#heldAt.set(jwe, this.#options.clock.monotonic())
     } catch {
       this.#heldAt.delete(jwe)
     }
@@ -133,7 +136,7 @@ export class Binder {
       jwe,
     } as const
     const slot = await this.#luks.add(token, await this.#clevis.decrypt(token), places.passphrase)
-    this.#heldAt.set(jwe, performance.now())
+    this.#heldAt.set(jwe, this.#options.clock.monotonic())
     log('info', 'disk.bound', { keeper: name })
     return { ...token, slot }
   }

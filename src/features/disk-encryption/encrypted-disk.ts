@@ -2,16 +2,16 @@
 
 import { hostname } from 'node:os'
 import { errorText } from '../../core/base/error-text.ts'
-import type { NodeId } from '../../core/base/ids.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Veto } from '../../core/membership/vetoes.ts'
 import { memberOf, type Plan } from '../../core/plan/plan.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
-import { asError } from '../../host/base/as-error.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
 import { backOffMs, ControllerLoop } from '../../host/base/controller-loop.ts'
-import { type MemberNetwork, streamsTo } from '../../host/net/p2p/connections/connect-soon.ts'
-import { type RequestType, sendRequest, serveMembers, viaPeer } from '../../host/net/rpc/exchange.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import type { DedicatedCall } from '../../host/net/rpc/call.ts'
+import { handleDedicated } from '../../host/net/rpc/call.ts'
+import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {
@@ -22,7 +22,7 @@ import {
   lockOutRefusal,
 } from './core/lock-out.ts'
 import { forgetsKey, isTang, type Surroundings } from './core/unlock-servers.ts'
-import { OFFER, RATE, STATE } from './disk-requests.ts'
+import { OFFER, STATE } from './disk-requests.ts'
 import { KeptKeys } from './tang-keys.ts'
 import { unlockWithServers } from './unlock.ts'
 
@@ -33,11 +33,10 @@ const SOON_MS = 5_000
 const SELDOM_MS = 60_000
 const BEFORE_REBOOT_MS = 60_000
 
-export interface EncryptedDiskOptions extends Pick<BinderOptions, 'places' | 'tang' | 'log'> {
-  readonly self: NodeId
+export interface EncryptedDiskOptions
+  extends Pick<BinderOptions, 'places' | 'tang'>,
+    Pick<FeatureContext, 'self' | 'members' | 'send' | 'clock' | 'log'> {
   plan(): Plan | null
-  isMember(id: NodeId): boolean
-  status(): Pick<StatusDocument, 'self' | 'nodes'>
 }
 
 export class EncryptedDisk {
@@ -46,7 +45,6 @@ export class EncryptedDisk {
   readonly #binder: Binder
   readonly #keys: KeptKeys
   readonly #loops: readonly ControllerLoop[]
-  #network: MemberNetwork | null = null
   #reports: readonly AskedMachine[] = []
   /** Members that are not encrypted. */
   readonly #plain = new Set<string>()
@@ -67,7 +65,7 @@ export class EncryptedDisk {
       return backOffMs(++passes, SOON_MS, SELDOM_MS)
     })
     const polling = this.#loop('ask the other disks', async () => {
-      const isServer = options.status().self.role === 'server'
+      const isServer = this.#self()?.role === 'server'
       const owners = new Set(this.#keys.owners())
       const asked = this.#surroundings().others.filter(
         (one) => isServer || one.isServer || owners.has(one.id),
@@ -95,12 +93,10 @@ export class EncryptedDisk {
     this.#loops = [binding, polling, watching]
   }
 
-  async join(network: MemberNetwork): Promise<void> {
-    const askers = { ...RATE, isMember: this.#options.isMember }
-    await serveMembers(network.streams, askers, OFFER, (_, from) => this.#keys.offerFor(from))
-    await serveMembers(network.streams, askers, STATE, ({ withKeys }) => this.#state(withKeys))
-    this.#network = network
-  }
+  readonly peerCalls = [
+    handleDedicated(OFFER, (_request, _signal, from) => this.#keys.offerFor(from)),
+    handleDedicated(STATE, ({ withKeys }) => this.#state(withKeys)),
+  ]
 
   get report(): DiskReport | null {
     return this.#binder.report
@@ -133,9 +129,9 @@ export class EncryptedDisk {
 
   /** Null if the rest can do without this member. */
   async departureVeto(id: string): Promise<Veto | null> {
-    const { self, status, plan } = this.#options
+    const { self, plan } = this.#options
     const others = await this.#askAll(this.#surroundings().others, true)
-    const all = [{ id: self, name: status().self.name, ...this.#state(true) }, ...others]
+    const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
     const act = plan()?.act
     const leaver = all.find((one) => one.id === id)
     const rest = all.filter((one) => one !== leaver && !(act?.kind === 'remove' && act.node === one.id))
@@ -171,14 +167,15 @@ export class EncryptedDisk {
     })
   }
 
+  #self(): ClusterMember | undefined {
+    return this.#options.members().find(({ id }) => id === this.#options.self)
+  }
+
   #surroundings(): Omit<Surroundings, 'tang'> {
-    const { self, plan, status, isMember } = this.#options
-    const seen = new Map(status().nodes.map((node) => [node.id, node]))
-    const members = isMember(self) ? (plan()?.members ?? []) : []
-    const others = members
+    const { self, plan, members } = this.#options
+    const others = (this.#self() ? members() : [])
       .filter(({ id }) => id !== self)
-      .map(({ id, name, role }) => {
-        const { alive = false, rttMs = Number.MAX_SAFE_INTEGER } = seen.get(id) ?? {}
+      .map(({ id, name, role, alive, rttMs = Number.MAX_SAFE_INTEGER }) => {
         return { id, name, isServer: role === 'server', isAlive: alive, rttMs, isPlain: this.#plain.has(id) }
       })
     return { self, others, departed: plan()?.departed ?? [] }
@@ -196,15 +193,13 @@ export class EncryptedDisk {
     return Promise.all(asked)
   }
 
-  async #ask<Q, A>(id: string, type: RequestType<Q, A>, question: Q): Promise<A> {
-    const [peer, { signal }] = [id as NodeId, this.#stopping]
-    const streams = await streamsTo(this.#network, peer, signal)
+  async #ask<Q, A>(id: string, call: DedicatedCall<Q, A>, request: Q): Promise<A> {
     try {
-      const answer = await sendRequest(viaPeer(streams, peer), type, question, signal)
+      const answer = await this.#options.send(id, call, request, this.#stopping.signal)
       this.#plain.delete(id)
       return answer
     } catch (error) {
-      if (asError(error).name !== 'UnsupportedProtocolError') throw error
+      if (!isUnsupportedCall(error)) throw error
       this.#plain.add(id)
       throw new Error('its own disk is not encrypted')
     }

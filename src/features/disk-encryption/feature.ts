@@ -4,10 +4,8 @@ import { EXPOSURE_HINT, encryptionOf, exposureIn, keepClearCopy } from '../../co
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import type { MemberNetwork } from '../../host/net/p2p/connections/connect-soon.ts'
 import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
 import { SlotError } from '../../host/os/slot-engine.ts'
-import type { DiskState } from './core/lock-out.ts'
 import { checkDeparture } from './departure-check.ts'
 import { EncryptedDisk, rebootVeto } from './encrypted-disk.ts'
 
@@ -20,10 +18,8 @@ const NOT_ENCRYPTED: HostProblem = {
   hint: 'remove the machine, and install it again with `muster image serve --wipe`',
 }
 
-export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureContext): Feature {
-  let network: MemberNetwork | null = null
-  const check = (leaving: readonly string[], ownDisk: DiskState): Promise<string[]> =>
-    checkDeparture(leaving, { network, plan: driver.plan(), status: driver.status(), ownDisk })
+export function diskEncryptionFeature(context: FeatureContext): Feature {
+  const { driver, standIn } = context
   // What recovery writes is gone at the next boot.
   if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
@@ -32,20 +28,15 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
         kind === 'reboot' && isEncrypted('/') ? rebootVeto(diskPlaces('/'), signal) : null,
       checkImage,
       problems: () => problems,
-      async join(joined) {
-        network = joined
-      },
-      departureWarnings: (leaving) => check(leaving, isEncrypted('/') ? 'unknown' : 'unencrypted'),
+      departureWarnings: (leaving) =>
+        checkDeparture(leaving, isEncrypted('/') ? 'unknown' : 'unencrypted', context),
     }
   }
   const disk = new EncryptedDisk({
+    ...context,
     places: diskPlaces('/'),
-    self,
     plan: driver.plan,
-    isMember: driver.isMember,
-    status: driver.status,
     tang: () => encryptionOf('/')?.tang ?? null,
-    log,
   })
   // People edit the network in /oem, and reboot.
   const copy = async (): Promise<number> => {
@@ -62,10 +53,7 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
       await disk.stop()
     },
     problems: () => disk.problems(),
-    async join(joined) {
-      network = joined
-      await disk.join(joined)
-    },
+    peerCalls: disk.peerCalls,
     async aroundCommand(command, _, send) {
       const [node] = driver.targetsOf(command)
       if (node === undefined || command.verb !== 'revoke') return await send(command)
@@ -73,7 +61,7 @@ export function diskEncryptionFeature({ driver, self, standIn, log }: FeatureCon
       const warning = answer.ok ? disk.afterRevocation(node) : null
       return warning === null ? answer : { ...answer, message: `${answer.message}; ${warning}` }
     },
-    departureWarnings: (leaving) => check(leaving, disk.report ?? 'unknown'),
+    departureWarnings: (leaving) => checkDeparture(leaving, disk.report ?? 'unknown', context),
   }
 }
 

@@ -1,17 +1,25 @@
 /** Erases a machine that `muster node reset` has removed, and lets it rejoin the cluster as a new machine. */
+
+import type { BoundRoute } from '../../host/api/routing.ts'
+import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { notesOf } from '../../host/daemon/parts.ts'
+import type { NamedNode } from '../../host/net/rpc/peers.ts'
+import { nodeNamed } from '../../host/net/rpc/peers.ts'
+import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { rebootMachine } from '../../host/os/rollout-step/reboot.ts'
 import { systemShell } from '../../host/os/shell.ts'
 import { bootId } from '../../host/state/identity/fingerprint.ts'
-import type { FactoryReset } from './factory-reset.ts'
+import { FACTORY_RESET_ROUTES } from './api.ts'
 import { startFactoryReset } from './factory-reset.ts'
+import type { PrepareReset } from './peer-call.ts'
+import { resetCaller, resetHandlers } from './peer-call.ts'
 
-export function factoryResetFeature(context: FeatureContext): Feature & FactoryReset {
+export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context
   const shell = systemShell({ env: process.env, notes: notesOf(config) })
   let id: string | null = null
-  return startFactoryReset({
+  const reset = startFactoryReset({
     ...context,
     root: '/',
     stateDirectory: config.stateDirectory,
@@ -26,4 +34,24 @@ export function factoryResetFeature(context: FeatureContext): Feature & FactoryR
     },
     reboot: () => rebootMachine({}, shell, '/'),
   })
+  return {
+    ...reset,
+    routes: factoryResetRoutes(context.members, resetCaller(context)),
+    peerCalls: resetHandlers(context, reset.prepare),
+  }
 }
+
+export const factoryResetRoutes = (
+  members: () => readonly NamedNode[],
+  prepare: PrepareReset,
+): BoundRoute[] =>
+  bindRoutes(FACTORY_RESET_ROUTES, {
+    async prepareReset({ node, mark }, signal) {
+      try {
+        return await prepare(nodeNamed(node, members()), mark, signal)
+      } catch (error) {
+        if (!(error instanceof PeerCallError)) throw error
+        return { ok: false as const, message: error.message, hint: error.hint }
+      }
+    },
+  })

@@ -5,19 +5,25 @@ import * as z from 'zod'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { peerCall } from '../../host/net/rpc/protocol.ts'
-import { askVolumes, itemsFrom } from '../../host/observe/health/ask-servers.ts'
+import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import { askVolumes } from '../../host/observe/diagnostic-calls.ts'
 import { readLonghornVolumes } from './longhorn-volumes.ts'
 import { syncLonghornReplicas } from './synchronous-replicas.ts'
 
 /** Longhorn installs its engine here on every machine, whichever disks hold the replicas. */
 const INSTALLATION = '/var/lib/longhorn'
-const IS_INSTALLED = { question: { about: 'longhorn' }, item: z.boolean(), itemsMax: 1, answerMs: 5_000 }
+const IS_INSTALLED = peerCall({
+  about: 'longhorn',
+  request: z.object({}),
+  item: z.boolean(),
+  timeoutMs: 5_000,
+})
 
 export const longhornFeature = (context: FeatureContext): Feature => ({
   ...syncLonghornReplicas(() => context.datastore.facts().running),
   replicatedVolumes: readLonghornVolumes,
-  peerCalls: [peerCall('longhorn', {}, {}, () => [existsSync(INSTALLATION)])],
+  peerCalls: [handleCall(IS_INSTALLED, () => [existsSync(INSTALLATION)])],
   async veto({ kind, node }) {
     // A rollout waits for degraded volumes by itself (core/rollouts/apps-wait.ts).
     if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
@@ -37,7 +43,7 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
         usable.map(({ name }) => name),
       )
     // Only a factory reset destroys data on a machine that has never run Longhorn.
-    const isHarmless = kind !== 'erase' && (await itemsFrom(context, node, IS_INSTALLED))?.[0] === false
+    const isHarmless = kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED, {})) === false
     return isHarmless ? null : unknownVolumesVeto(machine)
   },
 })

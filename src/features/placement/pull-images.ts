@@ -1,19 +1,19 @@
 /** Carries out what features/placement/core/image-pulls.ts decides. */
+
 import { errorText } from '../../core/base/error-text.ts'
 import type { MissingImage } from '../../core/status/apps/images.ts'
-import type { WriteLog } from '../../host/base/log/log.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
-import { itemsFrom, type Members } from '../../host/net/rpc/collect.ts'
-import { MACHINE } from '../../host/observe/health/health-poller.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
 import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
 
 export async function carryOutPull(
   api: Requests,
   action: PullAction,
-  options: Members & { readonly log: WriteLog },
+  { ask, log }: Pick<FeatureContext, 'ask' | 'log'>,
 ): Promise<void> {
-  const { log } = options
   if (action.kind === 'end') {
     const { fault, machine, images } = action.pod
     if (fault !== null)
@@ -25,8 +25,8 @@ export async function carryOutPull(
   const { pod, machine, image } = action.missing
   const fields = { machine, image: image.name }
   const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
-  const [health] = (await itemsFrom(options, machine, MACHINE)) ?? []
-  if (health === undefined) return failed('the machine does not say how full its disks are')
+  const health = await itemFrom(ask, machine, HEALTH_CALL, {})
+  if (health === null) return failed('the machine does not say how full its disks are')
   if (!hasRoomForImages(health)) return failed('a disk of the machine is too full')
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))

@@ -10,14 +10,14 @@ import {
 } from '../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
-import type { Members } from '../../host/net/rpc/collect.ts'
+import type { ClusterCaller } from '../../host/net/rpc/collect.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
 import { nextPull, type TriedPulls } from './core/image-pulls.ts'
 import { isCalm, isSpreading, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
 import { carryOutPull } from './pull-images.ts'
 
-interface SpreadAppsOptions extends LocalControlPlane, Members {
+interface SpreadAppsOptions extends LocalControlPlane, ClusterCaller {
   /** False without failover, and around a shutdown. */
   isWanted(): boolean
   readonly log: WriteLog

@@ -1,23 +1,18 @@
 /** What servers ask of other machines about volumes. A call may take hours, and ends when either side falls silent. */
+
 import { isAbsolute, resolve } from 'node:path'
-import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
-import { nodeId } from '../../core/base/ids.ts'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
-import { asError } from '../../host/base/as-error.ts'
-import type { Streams } from '../../host/net/p2p/streams/streams.ts'
-import { closedByPeer, jsonCodec, TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
+import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
+import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
+import { handleDedicated } from '../../host/net/rpc/call.ts'
+import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
+import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { backupsSchema } from './core/listing.ts'
 import { methodSchema } from './core/policy.ts'
 import { claimSchema, type Machine, reasonSchema, savedSchema } from './core/record.ts'
 import { snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
 import { errorOf, VolumeError } from './errors.ts'
-
-const PROTOCOL = '/muster/volumes/1'
-const STREAMS_MAX = 64
-const CODEC = jsonCodec({ frameBytesMax: 2 * 1024 ** 2 })
-const BEAT_MS = 5_000
-const SILENCE_MS = 45_000
 
 const ofPath = z.object({
   path: z
@@ -67,14 +62,22 @@ export type Call = <N extends Name>(
   signal: AbortSignal,
 ) => Promise<Gives<N>>
 
-const questionSchema = z.object({ name: z.enum(Object.keys(CALLS) as Name[]), asked: z.unknown() })
+const requestSchema = z.object({ name: z.enum(Object.keys(CALLS) as Name[]), asked: z.unknown() })
 const replySchema = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('working') }),
   z.object({ kind: z.literal('done'), given: z.unknown() }),
   reasonSchema.extend({ kind: z.literal('failed') }),
 ])
-type Question = z.infer<typeof questionSchema>
-type Reply = Exclude<z.infer<typeof replySchema>, { kind: 'working' }>
+
+const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof replySchema>> = {
+  protocol: '/muster/volumes/1',
+  codec: jsonCodec({ frameBytesMax: 2 * 1024 ** 2 }),
+  request: requestSchema,
+  response: replySchema,
+  streamsMax: 64,
+  keepaliveMs: 5_000,
+  timeoutMs: 45_000,
+  isForServers: true,
+}
 
 /** The machine may or may not have done what it was asked. */
 export class Unanswered extends VolumeError {
@@ -85,85 +88,29 @@ export class Unanswered extends VolumeError {
   }
 }
 
-export class Calls {
-  readonly #self: string
-  readonly #handlers: CallHandlers
-  #streams: Streams | null = null
+export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
+  handleDedicated(VOLUME_CALL, async ({ name, asked }, signal) => {
+    try {
+      // TypeScript cannot see that the schema and the handler belong to the same name.
+      const given = await handlers[name](CALLS[name].asks.parse(asked) as never, signal)
+      return { kind: 'done' as const, given }
+    } catch (error) {
+      return { kind: 'failed' as const, ...errorOf(error) }
+    }
+  })
 
-  constructor(self: string, handlers: CallHandlers) {
-    this.#self = self
-    this.#handlers = handlers
-  }
-
-  async join(streams: Streams, isServer: (id: string) => boolean): Promise<void> {
-    this.#streams = streams
-    await streams.handle(PROTOCOL, STREAMS_MAX, (from, stream) => {
-      if (isServer(from)) this.#serve(stream).catch((error: unknown) => stream.abort(asError(error)))
-      else stream.abort(new Error('only servers may ask'))
+export const volumeCaller =
+  (send: PeerClient['send']): Call =>
+  async (to, name, asked, signal) => {
+    const reply = await send(to.id, VOLUME_CALL, { name, asked }, signal).catch((error: unknown) => {
+      signal.throwIfAborted()
+      if (!isUnsupportedCall(error)) throw new Unanswered(to.name)
+      throw new VolumeError(
+        `${to.name} runs a muster that has no backups of volumes`,
+        `update muster on ${to.name}`,
+      )
     })
-  }
-
-  readonly call: Call = async (to, name, asked, signal) => {
-    const question = { name, asked }
-    const reply = await (to.id === this.#self
-      ? this.#answer(question, signal)
-      : this.#ask(to, question, signal))
     signal.throwIfAborted()
     if (reply.kind === 'failed') throw new VolumeError(`on ${to.name}, ${reply.message}`, reply.hint)
     return CALLS[name].gives.parse(reply.given) as Gives<typeof name>
   }
-
-  async #answer({ name, asked }: Question, signal: AbortSignal): Promise<Reply> {
-    try {
-      // The schema of this name gives what the handler of this name takes.
-      return {
-        kind: 'done',
-        given: await this.#handlers[name](CALLS[name].asks.parse(asked) as never, signal),
-      }
-    } catch (error) {
-      return { kind: 'failed', ...errorOf(error) }
-    }
-  }
-
-  async #serve(stream: Stream): Promise<void> {
-    const conversation = new TypedStream(stream, CODEC)
-    const left = new AbortController()
-    const leave = (): void => left.abort(new Error('the server no longer waits'))
-    stream.addEventListener('close', leave)
-    const question = await conversation.receive(questionSchema, AbortSignal.timeout(SILENCE_MS))
-    const beats = setInterval(() => conversation.send({ kind: 'working' }).catch(leave), BEAT_MS)
-    const reply = await this.#answer(question, left.signal)
-    clearInterval(beats)
-    await conversation.send(reply)
-    await closedByPeer(stream, SILENCE_MS)
-  }
-
-  async #ask(to: Machine, question: Question, signal: AbortSignal): Promise<Reply> {
-    if (this.#streams === null) throw new Unanswered(to.name)
-    const silence = new AbortController()
-    const timer = setTimeout(() => silence.abort(), SILENCE_MS)
-    const ended = AbortSignal.any([signal, silence.signal])
-    let stream: Stream | null = null
-    try {
-      stream = await this.#streams.open(nodeId(to.id), PROTOCOL, STREAMS_MAX, ended)
-      const conversation = new TypedStream(stream, CODEC)
-      await conversation.send(question)
-      for (;;) {
-        const reply = await conversation.receive(replySchema, ended)
-        if (reply.kind !== 'working') return reply
-        timer.refresh()
-      }
-    } catch (error) {
-      signal.throwIfAborted()
-      throw asError(error).name === 'UnsupportedProtocolError'
-        ? new VolumeError(
-            `${to.name} runs a muster that has no backups of volumes`,
-            `update muster on ${to.name}`,
-          )
-        : new Unanswered(to.name)
-    } finally {
-      clearTimeout(timer)
-      stream?.abort(new Error('the call is over'))
-    }
-  }
-}

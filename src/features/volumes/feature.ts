@@ -26,7 +26,7 @@ export function volumesFeature(context: FeatureContext, datastore: VolumesOption
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
       orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
     }),
-    join: ({ streams }) => volumes.join(streams),
+    peerCalls: [volumes.peerCall],
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.ages(),
   }

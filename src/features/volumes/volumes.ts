@@ -22,13 +22,13 @@ import {
   withOwnApi,
 } from '../../host/distribution/control-plane.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
-import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
 import type { BackupSettings, Backups } from '../backups/backups.ts'
 import { type BackupServer, TOOLS } from './backup-server/backup-server.ts'
 import { backupsHere, findBackups, placeOrder } from './backup-server/place-order.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
-import { Calls } from './calls.ts'
+import { volumeCaller, volumeCallHandler } from './calls.ts'
 import { type FoundBackups, type Listing, listed, type Planned, type VolumeRequest } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
 import type { ClusterView, LocalVolume } from './core/record.ts'
@@ -40,7 +40,9 @@ import { clusterKey } from './kubernetes/records.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
 import { freezerRoot } from './machine/writers.ts'
 
-export interface VolumesOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'members'> {
+export interface VolumesOptions
+  extends LocalControlPlane,
+    Pick<FeatureContext, 'clock' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
   readonly settings: BackupSettings
@@ -56,7 +58,7 @@ const DATASTORE_REST_MS = 15 * 60_000
 
 export class Volumes {
   readonly #options: VolumesOptions
-  readonly #calls: Calls
+  readonly peerCall: PeerCallHandler
   readonly #loops: readonly [passes: ControllerLoop, sweeps: ControllerLoop]
   readonly #stores: Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
@@ -99,7 +101,7 @@ export class Volumes {
         ...(s3 === null ? [] : [bucketStore({ ...s3, origin, signal: passes.stopped })]),
       ],
     }
-    this.#calls = new Calls(options.self, {
+    this.peerCall = volumeCallHandler({
       ...holder.handlers,
       backups: ({ claim }, signal) => this.#withServer((server) => backupsHere(server, claim, signal)),
       async wake() {
@@ -107,12 +109,6 @@ export class Volumes {
         return null
       },
     })
-  }
-
-  join(streams: Streams): Promise<void> {
-    return this.#calls.join(streams, (peer) =>
-      this.#options.members().some(({ id, role }) => role === 'server' && id === peer),
-    )
   }
 
   /** @param isBrief omits the hostPaths, which require reading all pods */
@@ -241,7 +237,7 @@ export class Volumes {
         clock,
         tools: TOOLS,
         log,
-        call: this.#calls.call,
+        call: volumeCaller(this.#options.send),
         view: () => this.#view(),
         host: () => address,
         key: () => this.#keyReads.run(() => clusterKey(api, join(stateDirectory, 'volumes', 'key'))),

@@ -1,11 +1,15 @@
 /** API requests that take more than one call to a part of the daemon. */
 
+import * as z from 'zod'
 import type { Artefact } from '../../core/file-sources.ts'
+import { artefactSchema } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { ContentError } from '../downloads/errors.ts'
+import { peerCall } from '../net/rpc/call.ts'
+import { itemFrom } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
@@ -38,24 +42,30 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
 export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
   withRefusal(bytes.then((bytes) => ({ bytes })))
 
-/** The others need not answer: then the file is sent once more. */
+/** The response has one item if the member shares the file. */
+export const FILE_CALL = peerCall({
+  about: 'file',
+  request: z.object({ sha256: artefactSchema.shape.sha256 }),
+  item: z.string(),
+  timeoutMs: 15_000,
+})
+
+/** Whether another member has the file. If that member does not respond, the client uploads the file again. */
 export async function isOnAnotherMember(
   sha256: string,
   { self, nodes }: StatusDocument,
   ask: AskPeer,
 ): Promise<boolean> {
-  const signal = AbortSignal.timeout(MEMBERS_MS)
   const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
   // Laptops mostly talk to servers.
   const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
   const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
-    for await (const _ of await ask(id, { about: 'file', sha256 }, signal)) return true
+    if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true
     throw new Error('it lacks the file')
   })
   return await Promise.any(answers).catch(() => false)
 }
 
-const MEMBERS_MS = 15_000
 const MEMBERS_ASKED = 16
 
 export async function withRefusal<Fields extends object>(

@@ -6,7 +6,13 @@
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { settingsAt } from '../../core/old-formats/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
-import { askVolumes } from '../net/rpc/collect.ts'
+import {
+  askVolumes,
+  COMMAND_OUTPUT_CALL,
+  LOGS_CALL,
+  MACHINE_FILE_CALL,
+  SUPPORT_CALL,
+} from '../observe/diagnostic-calls.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { logStream } from './log-stream.ts'
@@ -86,11 +92,11 @@ const handlersOver = (view: DaemonParts) =>
   ({
     ...openHandlers(view),
     logs: ({ node, of, age, lines, follow }, signal) =>
-      jsonLines(view.askPeer(node, { about: 'logs', of, ageMs: age, lines, follow: follow === '1' }, signal)),
-    support: ({ node }, signal) => jsonLines(view.askPeer(node, { about: 'support' }, signal)),
+      jsonLines(view.askPeer(node, LOGS_CALL, { of, ageMs: age, lines, follow: follow === '1' }, signal)),
+    support: ({ node }, signal) => jsonLines(view.askPeer(node, SUPPORT_CALL, {}, signal)),
     guardedCommandOutput: ({ node }, signal) =>
-      jsonLines(view.askPeer(node, { about: 'errand-output' }, signal)),
-    machineFile: ({ node }, signal) => jsonLines(view.askPeer(node, { about: 'machine-file' }, signal)),
+      jsonLines(view.askPeer(node, COMMAND_OUTPUT_CALL, {}, signal)),
+    machineFile: ({ node }, signal) => jsonLines(view.askPeer(node, MACHINE_FILE_CALL, {}, signal)),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),
     health: () => view.health(),

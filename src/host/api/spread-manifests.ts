@@ -3,14 +3,24 @@
  * the servers, and outlives the one that a person gave it to.
  */
 
+import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Artefact } from '../../core/file-sources.ts'
+import { artefactSchema } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
+import { peerCall } from '../net/rpc/call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { TakenFile } from './view.ts'
 
 /** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */
 const SPREAD_MS = 90_000
+
+/** A server asks another server to fetch and store a manifest. One item confirms that it did. */
+export const STORE_CALL = peerCall({
+  about: 'store',
+  request: z.object({ name: artefactSchema.shape.name, sha256: artefactSchema.shape.sha256 }),
+  item: z.string(),
+})
 
 interface Servers {
   readonly status: {
@@ -32,7 +42,7 @@ export async function spreadManifest(
   const faults: string[] = []
   const store = async (server: (typeof others)[number]): Promise<boolean> => {
     try {
-      for await (const _ of await ask(server.id, { about: 'store', name, sha256 }, signal)) return true
+      for await (const _ of await ask(server.id, STORE_CALL, { name, sha256 }, signal)) return true
       faults.push(`${server.name} did not get it in time`)
     } catch (error) {
       faults.push(errorText(error))

@@ -21,8 +21,8 @@ import type { Content } from '../downloads/content.ts'
 import type { OriginOptions } from '../downloads/origin.ts'
 import type { Mesh } from '../net/mesh/mesh.ts'
 import type { Network } from '../net/p2p/network.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
-import type { PeerCallHandler } from '../net/rpc/protocol.ts'
+import type { PeerCallHandler } from '../net/rpc/call.ts'
+import type { PeerClient } from '../net/rpc/peers.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import type { FeatureGauge } from '../observe/metrics/state-metrics.ts'
 import type { OfferOptions } from '../os/sources/image-offer.ts'
@@ -32,6 +32,7 @@ import type { DaemonContext } from './context.ts'
 /** What a feature's start function gets. The core is already running, and the network opens afterwards. */
 export interface FeatureContext
   extends LocalControlPlane,
+    PeerClient,
     Pick<DaemonContext, 'token' | 'configuredToken' | 'standIn' | 'shutdown'> {
   readonly config: NodeConfig
   readonly self: NodeId
@@ -43,7 +44,6 @@ export interface FeatureContext
   readonly mesh: Mesh
   /** The base's API, for features that offer another front end to it. */
   readonly view: DaemonView
-  readonly ask: AskPeer
   readonly clock: Clock
   readonly log: WriteLog
   readonly count: Metrics['count']
@@ -63,6 +63,7 @@ export interface Feature extends FeatureHooks {
   problems?(): readonly HostProblem[]
   readonly routes?: readonly BoundRoute[]
   readonly peerCalls?: readonly PeerCallHandler[]
+  /** Gives access to raw streams, for file transfers. Requests belong in `peerCalls`. */
   join?(network: Network): Promise<void>
   metrics?(): readonly FeatureGauge[]
   /** Returns why a machine must not leave or reboot now, or null. Only this machine is asked about its own reboot. */

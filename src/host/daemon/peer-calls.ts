@@ -1,17 +1,25 @@
 /** Serves the peer calls of the base and of all features. */
 
-import * as z from 'zod'
 import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { artefactSchema } from '../../core/file-sources.ts'
 import { isServer } from '../../core/plan/plan.ts'
-import { programRequestSchema } from '../distribution/kubernetes/program/from-servers.ts'
-import { holdingRequestSchema } from '../distribution/kubernetes/program/holdings.ts'
+import { FILE_CALL } from '../api/daemon-requests.ts'
+import { STORE_CALL } from '../api/spread-manifests.ts'
+import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
+import { HOLDING_CALL } from '../distribution/kubernetes/program/holdings.ts'
+import type { PeerCallHandler } from '../net/rpc/call.ts'
+import { handleCall } from '../net/rpc/call.ts'
 import { type Peers, startPeers } from '../net/rpc/peers.ts'
-import type { PeerCallHandler } from '../net/rpc/protocol.ts'
-import { peerCall } from '../net/rpc/protocol.ts'
+import {
+  COMMAND_OUTPUT_CALL,
+  LOGS_CALL,
+  MACHINE_FILE_CALL,
+  SUPPORT_CALL,
+  VOLUMES_CALL,
+} from '../observe/diagnostic-calls.ts'
+import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/health-poller.ts'
 import { localHealth } from '../observe/health/local-health.ts'
-import { LOG_LINES_MAX, startJournal } from '../observe/journal/journal.ts'
+import { startJournal } from '../observe/journal/journal.ts'
 import { ownSystemdUnit } from '../observe/journal/journald.ts'
 import { secretsIn } from '../observe/journal/known-secrets.ts'
 import { ownSecrets, passwordsInFiles } from '../observe/journal/own-secrets.ts'
@@ -32,29 +40,22 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     const plan = driver.plan()
     return plan !== null && isServer(plan, id)
   }
-  const { name, sha256 } = artefactSchema.shape
   const own = [
     ...diagnosticCalls(base, parts),
     ...parts.serving.peerCalls,
     // Machines ask which k3s or k0s binaries their peers have before they download one.
-    peerCall('program', programRequestSchema.shape, {}, async (request) =>
-      [(await distribution.offerProgram(request)) ?? []].flat(),
-    ),
-    peerCall('holding', holdingRequestSchema.shape, { isRoutine: true }, async (request) => [
-      await distribution.holding(request),
-    ]),
-    // A server asks another server to fetch and store a manifest. One item confirms that it did.
-    peerCall('store', { name, sha256 }, {}, async (file, signal, from) => {
+    handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerProgram(request)) ?? []].flat()),
+    handleCall(HOLDING_CALL, async (request) => [await distribution.holding(request)]),
+    handleCall(STORE_CALL, async (file, signal, from) => {
       if (!isServerInPlan(from)) return []
       await content.adoptFromPeer(file, signal)
       return [file.sha256]
     }),
-    peerCall('file', { sha256 }, {}, async (file) =>
-      (await content.isShared(file.sha256)) ? [file.sha256] : [],
-    ),
+    handleCall(FILE_CALL, async (file) => ((await content.isShared(file.sha256)) ? [file.sha256] : [])),
   ]
   const peers = startPeers({
-    status: driver.status,
+    self: base.identity.id,
+    nodes: () => driver.status().nodes,
     isMember: driver.isMember,
     isServer: isServerInPlan,
     handlers: () => [...own, ...base.features.flatMap(({ peerCalls = [] }) => peerCalls)],
@@ -97,27 +98,21 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     })
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
-  const logQuery = {
-    of: z.enum(['muster', 'program', 'all']),
-    ageMs: z.number().int().min(0).nullable(),
-    lines: z.number().int().min(0).max(LOG_LINES_MAX),
-    follow: z.boolean(),
-  }
   return [
-    peerCall('logs', logQuery, {}, (query, signal) => journal.read(query, signal)),
-    peerCall('health', {}, { isRoutine: true }, async () => [await health.machine()]),
-    peerCall('apps', { brief: z.boolean().default(false) }, { isRoutine: true }, async ({ brief }) =>
+    handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
+    handleCall(HEALTH_CALL, async () => [await health.machine()]),
+    handleCall(APPS_CALL, async ({ brief }) =>
       new Redactor(await secrets()).redactAll(await health.apps(brief)),
     ),
-    peerCall('app-remarks', {}, { isRoutine: true }, async () => [await health.remarks()]),
-    peerCall('volumes', {}, {}, () => health.volumes()),
-    peerCall('machine-file', {}, { isForServers: true }, () => machineOutline('/')),
-    peerCall('errand-output', {}, { isForServers: true }, async () => {
+    handleCall(APP_WARNINGS_CALL, async () => [await health.remarks()]),
+    handleCall(VOLUMES_CALL, () => health.volumes()),
+    handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),
+    handleCall(COMMAND_OUTPUT_CALL, async () => {
       const redactor = new Redactor(await secrets())
       const directory = guardedCommandDirectory(config.stateDirectory)
       return await readGuardedCommandOutput(directory, (line) => redactor.redactLine('output', line))
     }),
-    peerCall('support', {}, {}, async function* (_, signal) {
+    handleCall(SUPPORT_CALL, async function* (_, signal) {
       const sources = {
         version: base.version,
         censor: new Redactor(await secrets()),

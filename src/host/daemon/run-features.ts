@@ -2,6 +2,7 @@
 
 import type { DaemonView } from '../api/view.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
+import type { PeerClient } from '../net/rpc/peers.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
 import type { Parts } from './parts.ts'
@@ -11,6 +12,7 @@ export function runFeatures(
   base: DaemonContext,
   parts: Parts,
   view: DaemonView,
+  { ask, send }: PeerClient,
   start: (context: FeatureContext) => readonly Feature[],
 ): void {
   const { config } = base
@@ -25,7 +27,8 @@ export function runFeatures(
     view,
     clock: SYSTEM_CLOCK,
     members: parts.driver.clusterMembers,
-    ask: view.askPeer,
+    ask,
+    send,
     onBug: base.bugs.note,
     origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
     settings: () => base.core.settings(),

@@ -222,7 +222,7 @@ export class DownloadPeers {
   #request(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
     const network = this.#ports.network()
     if (network === null) return Promise.reject(new Error('there is no network yet'))
-    const to = { peer: id, protocol: FILE_PROTOCOL, answerMs: from === null ? ANSWER_MS : BEGIN_MS }
+    const to = { peer: id, protocol: FILE_PROTOCOL, timeoutMs: from === null ? ANSWER_MS : BEGIN_MS }
     const { pace, known } = this.#ports
     const spend = (bytes: number): Promise<void> => {
       this.#sentBytes += bytes

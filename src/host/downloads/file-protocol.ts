@@ -64,8 +64,8 @@ const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
   codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
-  question: questionSchema,
-  answer: answerSchema,
+  request: questionSchema,
+  response: answerSchema,
   streamsMax: STREAMS_MAX,
 }
 export const REQUEST_CODEC = cborCodec({ frameBytesMax: MESSAGE_BYTES_MAX })

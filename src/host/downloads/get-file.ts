@@ -23,13 +23,17 @@ export interface FileResponse extends FileInfo {
 
 export async function getFile(
   streams: Pick<Streams, 'open'>,
-  { peer, ...to }: { readonly peer: NodeId; readonly protocol: string; readonly answerMs: number },
+  { peer, ...to }: { readonly peer: NodeId; readonly protocol: string; readonly timeoutMs: number },
   request: FileRequest,
   pace: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
   known: BlockIndex | null = null,
 ): Promise<FileResponse> {
-  const { answer, conversation, roundTripMs } = await startRequest(
+  const {
+    response: answer,
+    conversation,
+    roundTripMs,
+  } = await startRequest(
     viaPeer(streams, peer),
     { ...FILE_REQUEST, ...to },
     { ...request, ...(known !== null && { inBlocks: true }) },

@@ -1,4 +1,5 @@
 /** Runs the serving checks that the core orders, about once a second, and stores the baseline for the next boot. */
+
 import { randomBytes } from 'node:crypto'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ServingEvent, ServingOrder } from '../../core/serving/state.ts'
@@ -25,9 +26,9 @@ import {
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
 import type { WriteLog } from '../base/log/log.ts'
-import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { type PodNetwork, wholePodNetwork } from './probes.ts'
 import type { EntryPoint, Survey } from './survey.ts'
+import type { TestPodRequest } from './test-pod.ts'
 
 export interface CheckedMachine {
   /** Null if the machine does not run the containerd of k3s or k0s. */

@@ -23,18 +23,21 @@ import { writeDurably } from '../base/files/durable-file.ts'
 import { jsonOrNull } from '../base/files/json.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import { itemsFrom, itemsFromAnyServer, type Members } from '../net/rpc/collect.ts'
-import type { PeerCallHandler, TestPodRequest } from '../net/rpc/protocol.ts'
-import { peerCall, testPodRequestSchema } from '../net/rpc/protocol.ts'
+import type { PeerCallHandler } from '../net/rpc/call.ts'
+import { handleCall, peerCall } from '../net/rpc/call.ts'
+import type { ClusterCaller } from '../net/rpc/collect.ts'
+import { itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
 import { isSandboxImage } from './sandbox-image.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
+import type { TestPodRequest } from './test-pod.ts'
+import { testPodRequestSchema } from './test-pod.ts'
 
 export interface ServingOptions
   extends LocalControlPlane,
-    Members,
+    ClusterCaller,
     Pick<CheckedMachine, 'uncordon' | 'withoutSecrets' | 'report' | 'log'> {
   readonly stateDirectory: string
   readonly dataDirectory: string | null
@@ -50,8 +53,22 @@ export interface Serving {
   stop(): void
 }
 
-const ANSWER_MS = 10_000
-const PODS_MAX = 2_000
+const PROBE_CALL = peerCall({
+  about: 'serving-probe',
+  request: z.object({ host: z.ipv4(), port: z.number().int().min(1).max(65_535) }),
+  item: z.boolean(),
+  timeoutMs: 10_000,
+  isRoutine: true,
+})
+/** The first item is the survey. Each pod follows as its own item, because the size of an item is limited. */
+const SURVEY_CALL = peerCall({
+  about: 'serving-survey',
+  request: z.object({ pod: testPodRequestSchema }),
+  item: z.unknown(),
+  itemsMax: 2_000,
+  timeoutMs: 10_000,
+  isRoutine: true,
+})
 const WRONG_IMAGE = { state: 'refused', reason: 'the server does not know this sandbox image' } as const
 
 function readOrEmpty(path: string): string {
@@ -142,13 +159,7 @@ function otherServers(options: ServingOptions): StatusNode[] {
 async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
   const { role, name } = options.status().self
   if (role === 'server') return await withOwnApi(options, (api) => surveyNode(api, name, pod))
-  const question = { about: 'serving-survey', pod } as const
-  const items = await itemsFromAnyServer(options, {
-    question,
-    item: z.unknown(),
-    itemsMax: PODS_MAX,
-    answerMs: ANSWER_MS,
-  })
+  const items = await itemsFromAnyServer(options, SURVEY_CALL, { pod })
   if (items === null) throw new Error('no server has answered')
   const [head, ...pods] = items
   return head === undefined
@@ -161,14 +172,10 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
   const status = options.status()
   const host = addressInSubnetOf(options.settings().address)
   if (host === null || status.self.role !== 'server') return skipped('cannot hold a shared address')
-  const asked = {
-    question: { about: 'serving-probe', host, port },
-    item: z.boolean(),
-    itemsMax: 1,
-    answerMs: ANSWER_MS,
-  } as const
   const others = otherServers(options)
-  const answers = (await Promise.all(others.map(({ id }) => itemsFrom(options, id, asked)))).flat()
+  const answers = (
+    await Promise.all(others.map(({ id }) => itemsFrom(options.ask, id, PROBE_CALL, { host, port })))
+  ).flat()
   if (answers.includes(true)) return PASSED
   if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
   return answers.includes(false)
@@ -179,28 +186,22 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
 function peerCalls(options: ServingOptions): PeerCallHandler[] {
   const memberOf = (from: NodeId): StatusNode | undefined =>
     options.status().nodes.find(({ id }) => id === from)
-  const target = { host: z.ipv4(), port: z.number().int().min(1).max(65_535) }
   return [
-    peerCall('serving-probe', target, { isRoutine: true }, async (request, _, from) => {
+    handleCall(PROBE_CALL, async (request, _, from) => {
       const own = addressInSubnetOf(options.settings().address)
       const isNeighbour =
         memberOf(from)?.role === 'server' && own !== null && own === addressInSubnetOf(request.host)
       return isNeighbour ? [(await probeTcp(request)).state === 'passed'] : []
     }),
-    // A member gets a test pod only on its own Node. Each pod is an item, because the size of an item is limited.
-    peerCall(
-      'serving-survey',
-      { pod: testPodRequestSchema },
-      { isRoutine: true },
-      async ({ pod }, _, from) => {
-        const name = memberOf(from)?.name
-        if (name === undefined) return []
-        const isAllowed =
-          pod === null || isSandboxImage(pod.image, sandboxImage(options), options.settings().k3s)
-        const found = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
-        if (found === null) return []
-        return [{ ...found, testPod: isAllowed ? found.testPod : WRONG_IMAGE, pods: [] }, ...found.pods]
-      },
-    ),
+    // A member gets a test pod only on its own Node.
+    handleCall(SURVEY_CALL, async ({ pod }, _, from) => {
+      const name = memberOf(from)?.name
+      if (name === undefined) return []
+      const isAllowed =
+        pod === null || isSandboxImage(pod.image, sandboxImage(options), options.settings().k3s)
+      const found = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
+      if (found === null) return []
+      return [{ ...found, testPod: isAllowed ? found.testPod : WRONG_IMAGE, pods: [] }, ...found.pods]
+    }),
   ]
 }

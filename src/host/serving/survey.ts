@@ -1,13 +1,14 @@
 /** Reads from Kubernetes what one machine's serving checks need. This runs on a server, also on behalf of agents. */
+
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import { SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
 import { type Requests, readObject } from '../distribution/kubernetes/objects.ts'
-import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { listAll } from '../observe/health/read-workloads.ts'
 import { asWorkloadPod, hasEnded, isReady, labelsSchema, listPods, type Pod } from './pods.ts'
+import type { TestPodRequest } from './test-pod.ts'
 import { reconcileTestPod, testPodSchema } from './test-pod.ts'
 
 const PEERS_MAX = 6

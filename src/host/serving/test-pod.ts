@@ -2,7 +2,6 @@
 import * as z from 'zod'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
-import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { asWorkloadPod, hasEnded, type Pod } from './pods.ts'
 
 const LABEL = 'muster.dev/serving-check'
@@ -10,6 +9,12 @@ const NAMESPACE = '/api/v1/namespaces/kube-system'
 const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies'
 const ACCOUNT = 'muster-check'
 const REASON_MAX = 260
+
+/** The test pod that the caller wants on its Node, or null for none. */
+export const testPodRequestSchema = z
+  .object({ id: z.string().regex(/^[0-9a-f]{12}$/), image: z.string().max(512) })
+  .nullable()
+export type TestPodRequest = z.infer<typeof testPodRequestSchema>
 
 export const testPodSchema = z.object({
   /** `refused`: the API server did not admit it. `full`: the Node has its maximum number of pods. */

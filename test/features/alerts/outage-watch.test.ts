@@ -7,8 +7,9 @@ import { rethrow } from '../../../src/core/status/guard.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
 import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { type OutageWatch, startOutageWatch } from '../../../src/features/alerts/outage-watch.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { eventually } from '../../eventually.ts'
-import { node, readyStatus } from '../../host/api/fixtures.ts'
+import { membersIn, node, readyStatus } from '../../host/api/fixtures.ts'
 import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
 /** Three servers, on whose clock ten seconds pass with each look at the apps. */
@@ -48,7 +49,8 @@ class Servers {
       stored: notices.storedOutages,
       onBug: rethrow,
       lookMs: 5,
-      now: () => Date.UTC(2026, 0, 2) + 10_000 * this.looks,
+      members: () => membersIn(ready),
+      clock: { ...SYSTEM_CLOCK, now: () => Date.UTC(2026, 0, 2) + 10_000 * this.looks },
       ask: async (id, { about }) => {
         if (about === 'apps') this.looks += 1
         const items = about === 'apps' ? this.apps : this.running.get(id ?? '')?.watch.outages()

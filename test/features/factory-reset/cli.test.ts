@@ -19,8 +19,8 @@ beforeEach(async () => {
     if (member.id === id && mark !== null) marks.push(mark)
     return { ok: true, way: 'muster' }
   }
-  daemon.askPeer = async (node, question) => {
-    daemon.questions.push({ node, question })
+  daemon.askPeer = async (node, { about }) => {
+    daemon.questions.push({ node, question: { about } })
     const volume = { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/data/till', createdAt: 0 }
     return (async function* () {
       yield volume

@@ -6,6 +6,7 @@ import type { ClusterGeneration } from '../../../src/core/generations/generation
 import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
+import type { ClusterMember } from '../../../src/core/status/report.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
 import { eventRoutes } from '../../../src/features/alerts/feature.ts'
 import type { APP_ROUTES } from '../../../src/features/apps/api.ts'
@@ -17,8 +18,9 @@ import type { BackupListing } from '../../../src/features/backups/list-backups.t
 import type { Takeover } from '../../../src/features/backups/takeover.ts'
 import { BUNDLE_ROUTES } from '../../../src/features/bundles/api.ts'
 import type { Bundles } from '../../../src/features/bundles/loaded-bundles.ts'
+import { factoryResetRoutes } from '../../../src/features/factory-reset/feature.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
-import { factoryResetRoutes, shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
+import { shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
 import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
 import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
@@ -38,6 +40,12 @@ import type { CommandIssuer, GuardedCommandBegin } from '../../../src/host/state
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const
 const ALPHA = ids[0]
+
+/** Returns what `FeatureContext.members` would return on a machine with this status. */
+export const membersIn = ({ nodes }: Pick<StatusDocument, 'nodes'>): ClusterMember[] =>
+  nodes.flatMap(({ id, role, address, ...rest }) =>
+    role === 'pending' ? [] : ({ ...rest, id, role, address } as ClusterMember),
+  )
 
 export const node = (index: number, changes: Partial<StatusNode> = {}): StatusNode => ({
   id: ids[index] ?? `12D3KooWNode${index}`,
@@ -232,7 +240,7 @@ export class FakeDaemon implements DaemonView {
       () => this.testEvent(),
     ),
     ...factoryResetRoutes(
-      () => this.status(),
+      () => this.status().nodes,
       (...request) => this.prepareResetOf(...request),
     ),
     ...shutdownRoutes((request) => this.beginShutdown(request)),
@@ -342,7 +350,13 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.imageAnswer)
   }
 
-  askPeer(node: string | null, question: PeerRequest, signal: AbortSignal): Promise<AsyncIterable<unknown>> {
+  askPeer(
+    node: string | null,
+    { about }: { about: string },
+    request: object,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<unknown>> {
+    const question = { about, ...request }
     this.questions.push({ node, question })
     const answer = this.answers.get(node ?? 'rack-1')
     if (answer !== undefined) return Promise.resolve(answer(question, signal))

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
-import { isSilent } from '../../../src/host/net/rpc/client.ts'
+import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import { readyStatus } from './fixtures.ts'
 
 const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }
@@ -17,7 +17,7 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
   async function* answer(id: string | null): AsyncGenerator<unknown> {
     const other = others[Number(id)]
     if (other === 'hangs') await new Promise(() => undefined)
-    if (other === 'is silent') throw isSilent(`node-${id}`)
+    if (other === 'is silent') throw unreachableError(`node-${id}`)
 
     yield SHOP.sha256
   }

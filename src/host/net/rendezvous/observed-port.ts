@@ -20,7 +20,7 @@ import { startRequest, viaConnection } from '../rpc/exchange.ts'
 import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
 import type { RoomClient } from './room-client.ts'
 
-const PORT = { ...relayRequest(PORT_PROTOCOL), answerMs: PORT_MS }
+const PORT = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
 const POLL_MS = 1_000
 const PAUSE_MIN_MS = KEEPALIVE_S * 1_000
 /** The maximum backoff after failed requests. It is long because UDP to the server may be blocked for good. */
@@ -71,7 +71,7 @@ export async function requestObservedPort(
   const endpoint = await ipv4Endpoint([through.remoteAddr, ...configured])
   const key = keyText(randomBytes(32))
   const signal = AbortSignal.timeout(PORT_MS)
-  const { answer, conversation } = await startRequest(viaConnection(through), PORT, key, signal)
+  const { response: answer, conversation } = await startRequest(viaConnection(through), PORT, key, signal)
   try {
     if (answer !== 'yes') throw new Error('the rendezvous server is full')
     await mesh.beacon(key, endpoint)

@@ -1,3 +1,4 @@
+/** Makes a call on the shared protocol, and turns its failures into errors that name the member. */
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
 import { startRequest, viaPeer } from './exchange.ts'
@@ -8,21 +9,21 @@ export interface NamedMember {
   readonly name: string
 }
 
-/** Resolves once the member has begun to answer. */
+/** Resolves when the member starts its response. If the signal aborts, the items end without an error. */
 export async function askMember(
   streams: Pick<Streams, 'open'>,
   { id, name }: NamedMember,
-  question: PeerRequest,
+  request: PeerRequest,
   signal: AbortSignal,
 ): Promise<AsyncGenerator<unknown, void, undefined>> {
-  const begun = startRequest(viaPeer(streams, id), PEER_CALLS, question, signal)
-  const { answer: first, conversation } = await begun.catch((error: Error) => {
-    throw error.name === 'UnexpectedEOFError' ? brokeOff(name) : isSilent(name)
+  const begun = startRequest(viaPeer(streams, id), PEER_CALLS, request, signal)
+  const { response: first, conversation } = await begun.catch((error: Error) => {
+    throw error.name === 'UnexpectedEOFError' ? interruptedError(name) : unreachableError(name)
   })
-  const end = (): void => conversation.stream.abort(new Error('asked enough'))
+  const end = (): void => conversation.stream.abort(new Error('the call is over'))
   if (first.k !== 'begin' || signal.aborted) {
     end()
-    throw first.k === 'error' ? refusedBy(name, first) : brokeOff(name)
+    throw first.k === 'error' ? refusedBy(name, first) : interruptedError(name)
   }
   signal.addEventListener('abort', end)
 
@@ -36,7 +37,7 @@ export async function askMember(
       }
     } catch (error) {
       if (signal.aborted) return
-      throw error instanceof PeerCallError ? error : brokeOff(name)
+      throw error instanceof PeerCallError ? error : interruptedError(name)
     } finally {
       signal.removeEventListener('abort', end)
       end()
@@ -45,24 +46,24 @@ export async function askMember(
   return items()
 }
 
-const isOlder = (name: string): PeerCallError =>
+const olderReleaseError = (name: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_OLDER',
     `${name} runs an older muster, which cannot answer this`,
     `update muster on ${name}, or run the command there`,
   )
 
-export const isSilent = (name: string): PeerCallError =>
+export const unreachableError = (name: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_SILENT',
     `${name} does not answer`,
     `\`muster status\` shows whether it is alive; or run the command on ${name}`,
   )
 
-const brokeOff = (name: string): PeerCallError =>
+const interruptedError = (name: string): PeerCallError =>
   new PeerCallError('MUSTER_E_BROKE_OFF', `${name} stopped in the middle of its answer`, 'try again')
 
 const refusedBy = (name: string, reply: { code: string; message: string; hint: string }): PeerCallError =>
   reply.code === 'MUSTER_E_OLDER'
-    ? isOlder(name)
+    ? olderReleaseError(name)
     : new PeerCallError(reply.code, `${name}: ${reply.message}`, reply.hint)

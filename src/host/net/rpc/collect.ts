@@ -1,77 +1,82 @@
-/** Questions about Kubernetes, which any working server can answer. */
+/** Collects and parses the responses to peer calls, from one member or from the first member that responds. */
 
-import type * as z from 'zod'
-import { VOLUMES_MAX, type Volume, volumeSchema } from '../../../core/status/apps/volumes.ts'
-import type { StatusDocument } from '../../../core/status/status.ts'
+import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
+import type { PeerCall } from './call.ts'
 import type { AskPeer } from './peers.ts'
-import type { PeerRequest } from './protocol.ts'
 
-export interface Members {
-  status(): StatusDocument
-  readonly ask: AskPeer
-}
+const TIMEOUT_MS = 8_000
 
-export interface Asked<T> {
-  readonly question: PeerRequest
-  readonly item: z.ZodType<T>
-  readonly itemsMax: number
-  readonly answerMs: number
-}
-
-/** Returns null for any failure, including a timeout and a release that does not know the question. */
-export async function itemsFrom<T>(
-  { ask }: Pick<Members, 'ask'>,
+/** Returns a member's whole response, or null after any failure, including a timeout and an unknown call. */
+export async function itemsFrom<Request extends object, Item>(
+  ask: AskPeer,
   id: string,
-  { question, item, itemsMax, answerMs }: Asked<T>,
+  call: PeerCall<Request, Item>,
+  request: NoInfer<Request>,
   ending?: AbortSignal,
-): Promise<T[] | null> {
-  const signal = AbortSignal.any([AbortSignal.timeout(answerMs), ...(ending ? [ending] : [])])
-  const read = async (): Promise<T[] | null> => {
-    const items: T[] = []
-    for await (const each of await ask(id, question, signal)) {
+): Promise<Item[] | null> {
+  const { item, itemsMax = 1, timeoutMs = TIMEOUT_MS } = call
+  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(ending ? [ending] : [])])
+  const read = async (): Promise<Item[] | null> => {
+    const items: Item[] = []
+    for await (const each of await ask(id, call, request, signal)) {
       if (items.length >= itemsMax) break
       items.push(item.parse(each))
     }
-    // A truncated answer ends like a complete one.
+    // An aborted response ends without an error, like a complete one.
     return signal.aborted ? null : items
   }
-  // This machine's own answer does not end with the signal.
-  const { promise: late, resolve } = Promise.withResolvers<null>()
-  const giveUp = (): void => resolve(null)
-  signal.addEventListener('abort', giveUp)
+  // A handler on this machine may ignore the signal.
+  const { promise: aborted, resolve } = Promise.withResolvers<null>()
+  const onAbort = (): void => resolve(null)
+  signal.addEventListener('abort', onAbort)
   try {
-    return signal.aborted ? null : await Promise.race([read().catch(() => null), late])
+    return signal.aborted ? null : await Promise.race([read().catch(() => null), aborted])
   } finally {
-    signal.removeEventListener('abort', giveUp)
+    signal.removeEventListener('abort', onAbort)
   }
 }
 
-/** This machine comes first. */
-export const liveServers = ({ self, nodes }: StatusDocument): string[] =>
-  nodes
-    .filter(({ role, alive }) => role === 'server' && alive)
-    .map(({ id }) => id)
-    .sort((a, b) => Number(b === self.id) - Number(a === self.id))
+/** Returns the first item of a member's response, or null if the call fails or the response is empty. */
+export const itemFrom = async <Request extends object, Item>(
+  ...call: Parameters<typeof itemsFrom<Request, Item>>
+): Promise<Item | null> => (await itemsFrom<Request, Item>(...call))?.[0] ?? null
 
-export async function itemsFromAnyServer<T>(
-  members: Members,
-  asked: Asked<T>,
-  ending?: AbortSignal,
-): Promise<T[] | null> {
-  for (const id of liveServers(members.status())) {
-    const items = await itemsFrom(members, id, asked, ending)
-    if (items !== null) return items
+/** Calls the members one after another, and returns the first result that is not null. */
+export async function firstResponse<T>(
+  ids: readonly string[],
+  call: (id: string) => Promise<T | null>,
+): Promise<T | null> {
+  for (const id of ids) {
+    const result = await call(id)
+    if (result !== null) return result
   }
   return null
 }
 
-/** A person waits at a prompt, and the command waits ten seconds for its daemon. */
-const VOLUMES_MS = 8_000
+/** Returns the IDs of the reachable servers, starting with `first`. */
+export const liveServers = (
+  members: readonly Pick<StatusNode, 'id' | 'role' | 'alive'>[],
+  { first, except }: { readonly first?: string | null; readonly except?: string },
+): string[] =>
+  members
+    .filter(({ id, role, alive }) => role === 'server' && alive && id !== except)
+    .map(({ id }) => id)
+    .sort((a, b) => Number(b === first) - Number(a === first))
 
-/** Returns null if no server can tell. */
-export const askVolumes = (members: Members): Promise<Volume[] | null> =>
-  itemsFromAnyServer(
-    members,
-    { question: { about: 'volumes' }, item: volumeSchema, itemsMax: VOLUMES_MAX, answerMs: VOLUMES_MS / 2 },
-    AbortSignal.timeout(VOLUMES_MS),
+export interface ClusterCaller {
+  status(): StatusDocument
+  readonly ask: AskPeer
+}
+
+/** Returns the response of the first server that responds, trying this machine first. */
+export function itemsFromAnyServer<Request extends object, Item>(
+  { status, ask }: ClusterCaller,
+  call: PeerCall<Request, Item>,
+  request: NoInfer<Request>,
+  ending?: AbortSignal,
+): Promise<Item[] | null> {
+  const { self, nodes } = status()
+  return firstResponse(liveServers(nodes, { first: self.id }), (id) =>
+    itemsFrom(ask, id, call, request, ending),
   )
+}

@@ -1,19 +1,18 @@
-/** Requests to other machines. Each type has its own protocol, so an older release refuses it at once. */
+/** Exchanges one request and its response over a stream. Peer calls, relays and file transfers build on this. */
 import type { Connection, Stream } from '@libp2p/interface'
 import type * as z from 'zod'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { asError } from '../../base/as-error.ts'
-import { KeyedRateLimits } from '../../base/rate-limit.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
 import { type MessageCodec, TypedStream } from '../p2p/streams/typed-stream.ts'
 
-export interface RequestType<Question, Answer> {
+export interface RequestType<Request, Response> {
   readonly protocol: string
   readonly codec: MessageCodec
-  readonly question: z.ZodType<Question>
-  readonly answer: z.ZodType<Answer>
+  readonly request: z.ZodType<Request>
+  readonly response: z.ZodType<Response>
   readonly streamsMax: number
-  readonly answerMs: number
+  readonly timeoutMs: number
 }
 
 export const streamLimits = ({ streamsMax }: Pick<RequestType<unknown, unknown>, 'streamsMax'>) => ({
@@ -33,81 +32,60 @@ export const viaConnection =
   (protocol, maxOutboundStreams, signal) =>
     connection.newStream(protocol, { signal, maxOutboundStreams })
 
-export async function sendRequest<Question, Answer>(
+export async function sendRequest<Request, Response>(
   open: OpenStream,
-  kind: RequestType<Question, Answer>,
-  question: Question,
+  type: RequestType<Request, Response>,
+  request: Request,
   ending?: AbortSignal,
-): Promise<Answer> {
-  const { answer, conversation } = await startRequest(open, kind, question, ending)
+): Promise<Response> {
+  const { response, conversation } = await startRequest(open, type, request, ending)
   const { stream } = conversation
-  // An open stream counts against the next request.
+  // A stream that stayed open would count against the stream limit of later requests.
   await stream
-    .close({ signal: AbortSignal.timeout(kind.answerMs) })
+    .close({ signal: AbortSignal.timeout(type.timeoutMs) })
     .catch((error) => stream.abort(asError(error)))
-  return answer
+  return response
 }
 
-export interface StartedResponse<Answer> {
-  readonly answer: Answer
+export interface StartedResponse<Response> {
+  readonly response: Response
   readonly conversation: TypedStream
   readonly roundTripMs: number
 }
 
-/** For several messages as the answer. The caller ends the stream. */
-export async function startRequest<Question, Answer>(
+/** Sends a request and reads the first response message. The caller reads the rest, and closes the stream. */
+export async function startRequest<Request, Response>(
   open: OpenStream,
-  { protocol, codec, answer: schema, streamsMax, answerMs }: RequestType<Question, Answer>,
-  question: Question,
+  { protocol, codec, response: schema, streamsMax, timeoutMs }: RequestType<Request, Response>,
+  request: Request,
   ending?: AbortSignal,
-): Promise<StartedResponse<Answer>> {
-  const timeout = AbortSignal.timeout(answerMs)
+): Promise<StartedResponse<Response>> {
+  const timeout = AbortSignal.timeout(timeoutMs)
   const signal = ending === undefined ? timeout : AbortSignal.any([ending, timeout])
   const stream = await open(protocol, streamsMax, signal)
   try {
     const conversation = new TypedStream(stream, codec)
     const askedAt = performance.now()
-    await conversation.send(question)
-    const answer = await conversation.receive(schema, signal)
-    return { answer, conversation, roundTripMs: performance.now() - askedAt }
+    await conversation.send(request)
+    const response = await conversation.receive(schema, signal)
+    return { response, conversation, roundTripMs: performance.now() - askedAt }
   } catch (error) {
     stream.abort(asError(error))
     throw error
   }
 }
 
-export async function respond<Question, Answer>(
+export async function respond<Request, Response>(
   stream: Stream,
-  { codec, question: schema, answerMs }: RequestType<Question, Answer>,
-  give: (question: Question) => Answer | Promise<Answer>,
+  { codec, request: schema, timeoutMs }: RequestType<Request, Response>,
+  run: (request: Request) => Response | Promise<Response>,
 ): Promise<void> {
-  const signal = AbortSignal.timeout(answerMs)
+  const signal = AbortSignal.timeout(timeoutMs)
   try {
     const conversation = new TypedStream(stream, codec)
-    await conversation.send(await give(await conversation.receive(schema, signal)))
+    await conversation.send(await run(await conversation.receive(schema, signal)))
     await stream.close({ signal })
   } catch (error) {
     stream.abort(asError(error))
   }
-}
-
-export interface Askers {
-  isMember(id: NodeId): boolean
-  /** For each member, and each type of request. */
-  readonly perSecond: number
-  readonly burst: number
-}
-
-export function serveMembers<Question, Answer>(
-  streams: Pick<Streams, 'handle'>,
-  { isMember, perSecond, burst }: Askers,
-  type: RequestType<Question, Answer>,
-  give: (question: Question, from: NodeId) => Answer | Promise<Answer>,
-): Promise<void> {
-  const requests = new KeyedRateLimits(perSecond, burst)
-  return streams.handle(type.protocol, type.streamsMax, (from, stream) => {
-    if (!isMember(from)) stream.abort(new Error('no member'))
-    else if (!requests.take(from, performance.now())) stream.abort(new Error('too many requests'))
-    else void respond(stream, type, (question) => give(question, from))
-  })
 }

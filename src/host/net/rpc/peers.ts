@@ -1,64 +1,98 @@
+/** The entry point of peer RPC: serves the handlers, and sends calls to members, including this machine. */
+
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
+import type { StatusNode } from '../../../core/status/status.ts'
 import { connectSoon, type MemberNetwork } from '../p2p/connections/connect-soon.ts'
-import { askMember, isSilent } from './client.ts'
+import type { DedicatedCall, DedicatedHandler, PeerCall } from './call.ts'
+import type { NamedMember } from './client.ts'
+import { askMember, unreachableError } from './client.ts'
+import { sendLongRequest, serveDedicated } from './dedicated.ts'
+import { sendRequest, viaPeer } from './exchange.ts'
 import { PEER_CALLS, PeerCallError, type PeerRequest } from './protocol.ts'
 import { findHandler, type PeerCallServerOptions, servePeerCalls } from './server.ts'
 
+export type NamedNode = Pick<StatusNode, 'id' | 'name'>
+
 export interface PeersOptions extends PeerCallServerOptions {
-  status(): StatusDocument
+  readonly self: NodeId
+  /** The machines that a call can name, including those that are not members yet. */
+  nodes(): readonly NamedNode[]
 }
 
-/** @param node a name or the beginning of an ID; null for this machine */
-export type AskPeer = (
+/**
+ * Streams the response to a call. The items are unparsed, so that the API can forward fields of newer releases.
+ * collect.ts returns parsed items.
+ * @param node a name or an ID prefix, or null for this machine
+ */
+export type AskPeer = <Request extends object>(
   node: string | null,
-  request: PeerRequest,
+  call: PeerCall<Request, unknown>,
+  request: NoInfer<Request>,
   signal: AbortSignal,
 ) => Promise<AsyncIterable<unknown>>
 
-export interface Peers {
+export interface PeerClient {
   readonly ask: AskPeer
+  /** Makes a dedicated call. Rejects if the member is unreachable, refuses the caller or lacks the protocol. */
+  send<Request, Response>(
+    id: string,
+    call: DedicatedCall<Request, Response>,
+    request: NoInfer<Request>,
+    signal: AbortSignal,
+  ): Promise<Response>
+}
+
+export interface Peers extends PeerClient {
   join(network: MemberNetwork): Promise<void>
   stop(): Promise<void>
 }
 
 export function startPeers(options: PeersOptions): Peers {
-  const { status, handlers } = options
+  const { self, handlers, isMember, isServer } = options
+  const dedicated = (): DedicatedHandler[] => handlers().filter((each) => 'protocol' in each)
   const served = servePeerCalls(options)
   let network: MemberNetwork | null = null
 
-  async function* answerLocally(
-    given: PeerRequest,
-    signal: AbortSignal,
-    self: NodeId,
-  ): AsyncIterable<unknown> {
+  async function* answerLocally(given: PeerRequest, signal: AbortSignal): AsyncIterable<unknown> {
     const { handler, request } = findHandler(handlers(), given)
-    yield* await handler.answer(request as never, signal, self)
+    yield* await handler.run(request as never, signal, self)
   }
 
   return {
-    async ask(node, question, signal) {
-      const { self, nodes } = status()
-      const meant = node === null ? self : nodeNamed(node, nodes)
-      if (meant.id === self.id) return answerLocally(question, signal, self.id as NodeId)
-      const id = meant.id as NodeId
-      if (network === null || !(await connectSoon(network, id, signal))) throw isSilent(meant.name)
-      return askMember(network.streams, { id, name: meant.name }, question, signal)
+    async ask(node, { about }, fields, signal) {
+      const request = { about, ...(fields as object) }
+      const member = node === null ? null : nodeNamed(node, options.nodes())
+      if (member === null || member.id === self) return answerLocally(request, signal)
+      if (network === null || !(await connectSoon(network, member.id, signal)))
+        throw unreachableError(member.name)
+      return askMember(network.streams, member, request, signal)
+    },
+    async send(id, call, request, signal) {
+      const local = id === self && dedicated().find(({ protocol }) => protocol === call.protocol)
+      if (local) return (await local.run(request as never, signal, self)) as never
+      if (network === null) throw new Error('it is not connected')
+      const open = viaPeer(network.streams, id as NodeId)
+      // A long-running call does not dial, so it fails at once if the member is disconnected.
+      if (call.keepaliveMs !== undefined) return await sendLongRequest(open, call, request, signal)
+      if (!(await connectSoon(network, id as NodeId, signal))) throw new Error('it is not connected')
+      return await sendRequest(open, call, request, signal)
     },
     async join(joined) {
       network = joined
       await joined.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, served.take)
+      for (const handler of dedicated())
+        await serveDedicated(joined.streams, handler, handler.isForServers ? isServer : isMember)
     },
     stop: async () => served.stop(),
   }
 }
 
-/** @throws PeerCallError unless the word names exactly one machine */
-export function nodeNamed(word: string, nodes: readonly StatusNode[]): StatusNode {
+/** Finds a machine by name or ID prefix. Throws a PeerCallError unless exactly one machine matches. */
+export function nodeNamed(word: string, nodes: readonly NamedNode[]): NamedMember {
   const named = nodes.filter(({ name }) => name === word)
   const found = named.length > 0 ? named : nodes.filter(({ id }) => id.startsWith(word))
   const [node] = found
-  if (node !== undefined && found.length === 1) return node
+  if (node !== undefined && found.length === 1) return { id: node.id as NodeId, name: node.name }
   throw new PeerCallError(
     'MUSTER_E_NO_NODE',
     node === undefined

@@ -1,4 +1,4 @@
-/** Answers inquiries of other members only, within limits on time and bandwidth. */
+/** Serves the calls on the shared protocol to members, within limits on rate, time and bandwidth. */
 
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
@@ -7,30 +7,24 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, RateLimit } from '../../base/rate-limit.ts'
 import { closedByPeer, TypedStream } from '../p2p/streams/typed-stream.ts'
-import type { PeerCallHandler } from './protocol.ts'
-import {
-  PEER_CALLS,
-  PeerCallError,
-  type PeerReply,
-  peerRequestSchema,
-  QUESTION_BYTES_MAX,
-} from './protocol.ts'
+import type { PeerCallHandler, SharedHandler } from './call.ts'
+import { PEER_CALLS, PeerCallError, type PeerReply, peerRequestSchema } from './protocol.ts'
 
-/** For the other side to read the rest. */
+/** How long the caller gets to read the end of the response and close the stream. */
 const CLOSE_MS = 10_000
-const QUESTION_CODEC = { ...PEER_CALLS.codec, frameBytesMax: QUESTION_BYTES_MAX }
+const REQUEST_CODEC = { ...PEER_CALLS.codec, frameBytesMax: 4 * 1024 }
 const OPEN_MAX = 32
-/** A support archive asks everybody once. */
-const QUESTIONS_PER_SECOND = 1
-const QUESTIONS_BURST = 30
-const QUESTION_MS = 10_000
-/** A day's logs take seconds, and others keep most of the bandwidth. */
+/** The request rate limit for each calling member. */
+const REQUESTS_PER_SECOND = 1
+const REQUESTS_BURST = 30
+const REQUEST_MS = 10_000
+/** At this rate a day of logs transfers in seconds, and most of the bandwidth stays free. */
 const BYTES_PER_SECOND = 2 * 1024 * 1024
 const BYTES_BURST = 8 * 1024 * 1024
-/** For a long log over a slow line. Following has no limit. */
+/** The time limit of a response, sized for a long log on a slow link. Requests with `follow` have no limit. */
 const ANSWER_MS = 10 * 60_000
-const COMPLAINTS_MS = 60_000
-const LOOK_MS = 1_000
+const WARNING_INTERVAL_MS = 60_000
+const MEMBERSHIP_CHECK_MS = 1_000
 
 export interface PeerCallServerOptions {
   isMember(peer: NodeId): boolean
@@ -47,65 +41,69 @@ export interface PeerCallServer {
 
 export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
   const { isMember, isServer, log, answerMs = ANSWER_MS } = options
-  const questions = new KeyedRateLimits(QUESTIONS_PER_SECOND, QUESTIONS_BURST)
+  const requests = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   const bytes = new RateLimit(BYTES_PER_SECOND, BYTES_BURST, performance.now())
   const open = new Set<AbortController>()
-  const complaints = new Map<string, number>()
+  const warnedAt = new Map<string, number>()
 
-  const complain = (peer: NodeId, event: string, fields: Readonly<Record<string, string>> = {}): void => {
+  const warnOnce = (peer: NodeId, event: string, fields: Readonly<Record<string, string>> = {}): void => {
     const now = performance.now()
-    for (const [key, at] of complaints) if (now - at >= COMPLAINTS_MS) complaints.delete(key)
+    for (const [key, at] of warnedAt) if (now - at >= WARNING_INTERVAL_MS) warnedAt.delete(key)
     const key = `${event} ${peer}`
-    if (complaints.has(key)) return
-    complaints.set(key, now)
+    if (warnedAt.has(key)) return
+    warnedAt.set(key, now)
     log('warn', event, { peer, ...fields })
   }
 
-  const reply = async (asked: TypedStream, word: PeerReply): Promise<void> => {
-    const waitMs = bytes.spend(JSON.stringify(word).length, performance.now())
+  const reply = async (conversation: TypedStream, message: PeerReply): Promise<void> => {
+    const waitMs = bytes.spend(JSON.stringify(message).length, performance.now())
     if (waitMs > 0) await new Promise((resolve) => setTimeout(resolve, waitMs))
-    await asked.send(word)
+    await conversation.send(message)
   }
 
-  const converse = async (from: NodeId, asked: TypedStream, ending: AbortController): Promise<void> => {
-    const question = await asked.receive(z.unknown(), AbortSignal.timeout(QUESTION_MS))
-    const { handler, request } = findHandler(options.handlers(), question)
+  const dispatch = async (
+    from: NodeId,
+    conversation: TypedStream,
+    ending: AbortController,
+  ): Promise<void> => {
+    const received = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_MS))
+    const { handler, request } = findHandler(options.handlers(), received)
     if (!handler.isRoutine) log('info', 'inquiry.answered', { peer: from, about: handler.about })
     const isEndless = request.follow === true
     const timer = isEndless
       ? undefined
-      : setTimeout(() => asked.stream.abort(new Error('took too long')), answerMs)
+      : setTimeout(() => conversation.stream.abort(new Error('took too long')), answerMs)
     try {
-      await reply(asked, { k: 'begin' })
+      await reply(conversation, { k: 'begin' })
       if (handler.isForServers && !isServer(from)) throw NOT_SERVER
-      for await (const item of await handler.answer(request as never, ending.signal, from)) {
+      for await (const item of await handler.run(request as never, ending.signal, from)) {
         if (ending.signal.aborted) return
-        await reply(asked, { k: 'item', item })
+        await reply(conversation, { k: 'item', item })
       }
-      await reply(asked, { k: 'end' })
+      await reply(conversation, { k: 'end' })
     } finally {
       clearTimeout(timer)
     }
   }
 
-  const serve = async (from: NodeId, asked: TypedStream): Promise<void> => {
-    const { stream } = asked
+  const serve = async (from: NodeId, conversation: TypedStream): Promise<void> => {
+    const { stream } = conversation
     const ending = new AbortController()
     open.add(ending)
     const end = (): void => ending.abort()
     stream.addEventListener('close', end)
-    const looking = setInterval(() => {
+    const membershipCheck = setInterval(() => {
       if (!isMember(from)) stream.abort(new Error('no member any more'))
-    }, LOOK_MS)
+    }, MEMBERSHIP_CHECK_MS)
     try {
-      await converse(from, asked, ending)
+      await dispatch(from, conversation, ending)
       await ended(stream)
     } catch (error) {
       if (!(error instanceof PeerCallError) && !ending.signal.aborted)
-        complain(from, 'inquiry.failed', { message: errorText(error) })
-      await refuse(asked, error)
+        warnOnce(from, 'inquiry.failed', { message: errorText(error) })
+      await refuse(conversation, error)
     } finally {
-      clearInterval(looking)
+      clearInterval(membershipCheck)
       end()
       open.delete(ending)
       stream.abort(new Error('answered'))
@@ -115,12 +113,12 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
   return {
     take(from, stream) {
       if (!isMember(from)) return stream.abort(new Error('no member'))
-      const asked = new TypedStream(stream, QUESTION_CODEC)
-      if (open.size >= OPEN_MAX || !questions.take(from, performance.now())) {
-        complain(from, 'inquiry.refused')
-        return void refuse(asked, BUSY).then(() => stream.abort(new Error('too many questions')))
+      const conversation = new TypedStream(stream, REQUEST_CODEC)
+      if (open.size >= OPEN_MAX || !requests.take(from, performance.now())) {
+        warnOnce(from, 'inquiry.refused')
+        return void refuse(conversation, BUSY).then(() => stream.abort(new Error('too many requests')))
       }
-      void serve(from, asked).catch(() => undefined)
+      void serve(from, conversation).catch(() => undefined)
     },
     stop: () => {
       for (const ending of open) ending.abort()
@@ -132,10 +130,10 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
 export function findHandler(
   handlers: readonly PeerCallHandler[],
   given: unknown,
-): { handler: PeerCallHandler; request: Record<string, unknown> } {
+): { handler: SharedHandler; request: Record<string, unknown> } {
   const about = peerRequestSchema.safeParse(given).data?.about
-  const handler = handlers.find((each) => each.about === about)
-  const request = handler?.schema.safeParse(given).data
+  const handler = handlers.find((each): each is SharedHandler => 'about' in each && each.about === about)
+  const request = handler?.request.safeParse(given).data
   if (handler && request) return { handler, request: { ...request } }
   throw new PeerCallError(
     'MUSTER_E_OLDER',
@@ -155,13 +153,13 @@ const BUSY = new PeerCallError(
   'try again in a minute, and follow fewer logs at a time',
 )
 
-async function refuse(asked: TypedStream, error: unknown): Promise<void> {
+async function refuse(conversation: TypedStream, error: unknown): Promise<void> {
   const { code, message, hint } = refusalOf(error)
-  await asked.send({ k: 'error', code, message, hint } satisfies PeerReply).catch(() => undefined)
-  await ended(asked.stream)
+  await conversation.send({ k: 'error', code, message, hint } satisfies PeerReply).catch(() => undefined)
+  await ended(conversation.stream)
 }
 
-/** Members do not close their side first, so such a peer is not waited for. */
+/** Waits for the caller to close the stream, unless it has already half-closed it, which muster's client never does. */
 const ended = async (stream: Stream): Promise<void> => {
   if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_MS)
 }

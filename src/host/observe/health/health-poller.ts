@@ -2,6 +2,7 @@
  * Health of all machines and apps. Members are asked only while somebody looks, and the answer never waits
  * for a slow one.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
@@ -13,7 +14,9 @@ import {
   riskSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
-import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from '../../net/rpc/collect.ts'
+import { peerCall } from '../../net/rpc/call.ts'
+import type { ClusterCaller } from '../../net/rpc/collect.ts'
+import { itemFrom, itemsFromAnyServer } from '../../net/rpc/collect.ts'
 
 export interface HealthPoller {
   look(): Promise<ClusterHealth>
@@ -24,7 +27,6 @@ const FRESH_MS = 10_000
 const WAIT_MS = 700
 /** Without a recent answer about the apps, one is worth waiting for. */
 const FIRST_WAIT_MS = 3_000
-const ANSWER_MS = 8_000
 /** Reading many thousands of pods takes seconds. */
 const APPS_MS = 20_000
 export const APPS_MAX = 1_000
@@ -66,24 +68,27 @@ interface Dated<T> {
   readonly atMs: number
 }
 
-export const appsAsked = (brief: boolean): Asked<AppHealth> => ({
-  question: { about: 'apps', brief },
+export const APPS_CALL = peerCall<{ brief: boolean }, AppHealth>({
+  about: 'apps',
+  request: z.object({ brief: z.boolean().default(false) }),
   item: appHealthSchema,
   itemsMax: APPS_MAX,
-  answerMs: APPS_MS,
+  timeoutMs: APPS_MS,
+  isRoutine: true,
 })
-const REMARKS: Asked<AppWarnings> = {
-  question: { about: 'app-remarks' },
+export const APP_WARNINGS_CALL = peerCall<object, AppWarnings>({
+  about: 'app-remarks',
+  request: z.object({}),
   item: appWarningsSchema,
-  itemsMax: 1,
-  answerMs: APPS_MS,
-}
-export const MACHINE: Asked<MachineHealthReport> = {
-  question: { about: 'health' },
+  timeoutMs: APPS_MS,
+  isRoutine: true,
+})
+export const HEALTH_CALL = peerCall({
+  about: 'health',
+  request: z.object({}),
   item: machineHealthSchema,
-  itemsMax: 1,
-  answerMs: ANSWER_MS,
-}
+  isRoutine: true,
+})
 
 const silentIn = ({ nodes }: StatusDocument): string =>
   nodes
@@ -91,7 +96,7 @@ const silentIn = ({ nodes }: StatusDocument): string =>
     .map(({ id }) => id)
     .join()
 
-export function startHealthPoller(members: Members): HealthPoller {
+export function startHealthPoller(members: ClusterCaller): HealthPoller {
   const { status } = members
   const machines = new Map<string, Dated<MachineHealthReport>>()
   let apps: Dated<Pick<ClusterHealth, 'apps' | 'remarks'>> = { said: null, atMs: Number.NEGATIVE_INFINITY }
@@ -100,15 +105,15 @@ export function startHealthPoller(members: Members): HealthPoller {
   let askingApps: Promise<unknown> = Promise.resolve()
 
   const askMachine = async ({ id }: StatusNode): Promise<void> => {
-    const said = await itemsFrom(members, id, MACHINE)
-    machines.set(id, { said: said?.[0] ?? null, atMs: performance.now() })
+    const said = await itemFrom(members.ask, id, HEALTH_CALL, {})
+    machines.set(id, { said, atMs: performance.now() })
   }
 
   const askApps = async (): Promise<void> => {
     const round = began
     const [said, remarks] = await Promise.all([
-      itemsFromAnyServer(members, appsAsked(false)),
-      itemsFromAnyServer(members, REMARKS),
+      itemsFromAnyServer(members, APPS_CALL, { brief: false }),
+      itemsFromAnyServer(members, APP_WARNINGS_CALL, {}),
     ])
     if (round.silent !== began.silent) return
     apps = { said: { apps: said, ...(remarks?.[0] && { remarks: remarks[0] }) }, atMs: performance.now() }

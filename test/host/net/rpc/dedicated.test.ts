@@ -1,20 +1,39 @@
-/** On real peers. test/releases has the previous release's real daemon. */
+/** Tests the calls that have their own protocol, on real peers. test/releases runs the previous release. */
 
 import { aborted } from 'node:util'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import * as z from 'zod'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { NoResetError } from '../../../../src/features/factory-reset/errors.ts'
+import { resetCaller, resetHandlers } from '../../../../src/features/factory-reset/peer-call.ts'
 import type { ShutdownReport } from '../../../../src/features/shutdown/core/stages.ts'
-import { PowerRequests } from '../../../../src/features/shutdown/peer-call.ts'
-import { askMember } from '../../../../src/host/net/rpc/client.ts'
-import { PEER_CALLS, peerCall } from '../../../../src/host/net/rpc/protocol.ts'
-import { servePeerCalls } from '../../../../src/host/net/rpc/server.ts'
-import { ORDER, planWith } from '../../../core/shutdown/fixtures.ts'
+import { shutdownCaller, shutdownHandlers } from '../../../../src/features/shutdown/peer-call.ts'
+import type { Streams } from '../../../../src/host/net/p2p/streams/streams.ts'
+import { jsonCodec } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
+import type { DedicatedCall } from '../../../../src/host/net/rpc/call.ts'
+import { handleCall, handleDedicated, peerCall } from '../../../../src/host/net/rpc/call.ts'
+import { startPeers } from '../../../../src/host/net/rpc/peers.ts'
+import { PEER_CALLS } from '../../../../src/host/net/rpc/protocol.ts'
+import { ORDER } from '../../../core/shutdown/fixtures.ts'
+import { membersIn, node } from '../../api/fixtures.ts'
 import { makePeers, type TestPeer, type TestPeers } from '../p2p/peers.ts'
 
 const REPORT: ShutdownReport = { boot: 'boot 1', now: 5, stage: 'off', isServing: false, stays: null }
 const MARK = '0badcafe'
 
+const LOGS = peerCall({ about: 'logs', request: z.object({}), item: z.never() })
+const LONG: DedicatedCall<null, string> = {
+  protocol: '/test/long/1',
+  codec: jsonCodec({ frameBytesMax: 1_024 }),
+  request: z.null(),
+  response: z.string(),
+  streamsMax: 4,
+  timeoutMs: 10_000,
+  keepaliveMs: 1,
+  isForServers: true,
+}
+
+let work: (signal: AbortSignal) => Promise<string>
 let peers: TestPeers
 let ending: AbortController
 let members: { id: NodeId; name: string; role: 'server' | 'agent' }[]
@@ -37,35 +56,33 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
   const member = { id, name: role, role }
   members.push(member)
   const log = (): void => undefined
-  const power = new PowerRequests({
-    self: id,
-    plan: () => planWith(members),
-    isMember: (asker) => members.some((one) => one.id === asker),
-    answerShutdown(order, from) {
+  const plan = () => membersIn({ nodes: members.map((each, index) => node(index, each)) })
+  const handlers = [
+    ...shutdownHandlers((order, from) => {
       heard.push({ order, from })
       return REPORT
-    },
-    async prepareReset(mark) {
+    }),
+    ...resetHandlers({ self: id, members: plan, log }, async (mark) => {
       if (fault !== null) throw fault
       heard.push({ mark, at: role })
       return 'muster'
-    },
+    }),
+    handleCall(LOGS, (_, signal) => aborted(signal, signal).then(() => [])),
+    handleDedicated(LONG, (_, signal) => work(signal)),
+  ]
+  const rpc = startPeers({
+    self: id,
+    nodes: plan,
+    isMember: (caller) => members.some((each) => each.id === caller),
+    isServer: (caller) => members.some((each) => each.id === caller && each.role === 'server'),
+    handlers: () => handlers,
     log,
   })
-  await power.join(
-    hasProtocols ? network : { ...network, streams: { ...network.streams, handle: async () => undefined } },
-  )
-  const inquiries = servePeerCalls({
-    isMember: () => true,
-    log,
-    isServer: () => true,
-    handlers: () => [
-      ...power.peerCalls,
-      peerCall('logs', {}, {}, (_, signal) => aborted(signal, signal).then(() => [])),
-    ],
-  })
-  await network.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, inquiries.take)
-  return { ...member, power, network }
+  const handle: Streams['handle'] = async (protocol, ...rest) => {
+    if (hasProtocols || protocol === PEER_CALLS.protocol) await network.streams.handle(protocol, ...rest)
+  }
+  await rpc.join({ ...network, streams: { ...network.streams, handle } })
+  return { ...member, ...rpc, shutdown: shutdownCaller(rpc), prepareReset: resetCaller(rpc), network }
 }
 
 async function pair(hasProtocols = true) {
@@ -77,22 +94,21 @@ async function pair(hasProtocols = true) {
   return { server, agent, signal: ending.signal }
 }
 
-it('reaches a member whose logs are followed on all streams for inquiries', async () => {
+it('reaches a member whose logs are followed on all streams of the shared protocol', async () => {
   const { server, agent, signal } = await pair()
-  const logs = { about: 'logs', of: 'all', ageMs: null, lines: 0, follow: true } as const
-  const follow = () => askMember(server.network.streams, agent, logs, signal)
+  const follow = () => server.ask(agent.id, LOGS, {}, signal)
   for (let i = 0; i < PEER_CALLS.streamsMax; i++) await follow()
   await expect(follow()).rejects.toThrow()
   // More calls than it has streams itself: each is closed.
-  for (let i = 0; i < 12; i++) expect(await server.power.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
-  expect(await server.power.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
+  for (let i = 0; i < 12; i++) expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
+  expect(await server.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
 })
 
 it('answers no machine that the plan lacks, which is told what else works', async () => {
   const { server, agent, signal } = await pair()
   members.shift()
-  expect(await server.power.shutdown(agent.id, ORDER, signal)).toBeNull()
-  expect(await server.power.prepareReset(agent, MARK, signal)).toMatchObject({
+  expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
+  expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
     message: 'agent does not answer',
     hint: expect.stringContaining('choose the reset in its boot menu'),
   })
@@ -101,14 +117,14 @@ it('answers no machine that the plan lacks, which is told what else works', asyn
 
 describe.each([
   ['by their own protocols', true],
-  ['as inquiries', false],
+  ['on the shared protocol', false],
 ])('requests %s', (_, hasProtocols) => {
   it('arrive with their sender, and only a server prepares another machine’s reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
-    expect(await server.power.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
+    expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
     for (const each of [agent, server])
-      expect(await server.power.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
-    expect(await agent.power.prepareReset(server, MARK, signal)).toMatchObject({
+      expect(await server.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
+    expect(await agent.prepareReset(server, MARK, signal)).toMatchObject({
       message: 'server: only a server may ask for this',
     })
     expect(heard).toEqual([
@@ -121,14 +137,40 @@ describe.each([
   it('bring back why a machine cannot be reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
     fault = new NoResetError('it cannot', 'its own hint')
-    expect(await server.power.prepareReset(agent, null, signal)).toEqual({
+    expect(await server.prepareReset(agent, null, signal)).toEqual({
       ok: false,
       message: 'agent: it cannot',
       hint: 'its own hint',
     })
     fault = new Error('EIO')
-    expect(await server.power.prepareReset(agent, MARK, signal)).toMatchObject({
+    expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
       hint: 'the log there says why',
     })
   })
+})
+
+it('sends keepalives during a long-running call, which only servers may make and the caller can cancel', async () => {
+  const { server, agent, signal } = await pair()
+  const result = Promise.withResolvers<string>()
+  work = () => result.promise
+  const decode = (bytes: Uint8Array): unknown => {
+    if (heard.push(Buffer.from(bytes).toString()) === 3) result.resolve('done')
+    return LONG.codec.decode(bytes)
+  }
+  expect(await server.send(agent.id, { ...LONG, codec: { ...LONG.codec, decode } }, null, signal)).toBe(
+    'done',
+  )
+  expect([...new Set(heard)]).toEqual(['{"kind":"working"}', '"done"'])
+  await expect(agent.send(server.id, LONG, null, signal)).rejects.toThrow()
+
+  const started = Promise.withResolvers<AbortSignal>()
+  work = (cancelled) => {
+    started.resolve(cancelled)
+    return aborted(cancelled, cancelled).then(() => 'cancelled')
+  }
+  const call = server.send(agent.id, LONG, null, signal)
+  const cancelled = await started.promise
+  ending.abort()
+  await expect(call).rejects.toThrow()
+  await expect.poll(() => cancelled.aborted).toBe(true)
 })

@@ -1,20 +1,22 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import * as z from 'zod'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { StatusDocument } from '../../../../src/core/status/status.ts'
+import { handleCall, peerCall } from '../../../../src/host/net/rpc/call.ts'
 import { type Peers, startPeers } from '../../../../src/host/net/rpc/peers.ts'
-import { PEER_CALLS, type PeerRequest, peerCall } from '../../../../src/host/net/rpc/protocol.ts'
+import { PEER_CALLS } from '../../../../src/host/net/rpc/protocol.ts'
 import { eventually } from '../../../eventually.ts'
-import { node, readyStatus } from '../../api/fixtures.ts'
+import { node } from '../../api/fixtures.ts'
 import { makePeers, type TestPeer, type TestPeers } from '../p2p/peers.ts'
 
-const LOGS: PeerRequest = { about: 'logs', of: 'muster', ageMs: null, lines: 10, follow: false }
+const call = (about: string) =>
+  peerCall({ about, request: z.object({ follow: z.boolean() }), item: z.unknown() })
+const LOGS = call('logs')
 
 type Answer = (request: { follow: boolean }, signal: AbortSignal) => AsyncIterable<unknown>
 
 interface Machine {
   readonly peer: TestPeer
-  readonly inquiries: Peers
+  readonly rpc: Peers
 }
 
 let peers: TestPeers
@@ -26,7 +28,7 @@ beforeEach(() => {
   peers = makePeers()
 })
 afterEach(async () => {
-  for (const { inquiries } of machines.splice(0)) inquiries.stop()
+  for (const { rpc } of machines.splice(0)) rpc.stop()
   await peers.end()
   members.clear()
   logged.length = 0
@@ -37,28 +39,25 @@ async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
   const others = [...machines]
   const peer = await peers.start({ peers: machines.map((other) => other.peer.address) })
   members.add(peer.id)
-  const inquiries = startPeers({
-    status: (): StatusDocument => ({
-      ...readyStatus(),
-      self: { ...readyStatus().self, id: peer.id },
-      nodes: machines.map(({ peer: { id } }, index) => node(index, { id })),
-    }),
+  const rpc = startPeers({
+    self: peer.id,
+    nodes: () => machines.map(({ peer: { id } }, index) => node(index, { id })),
     isMember: (id) => members.has(id),
     isServer: (id) => id === machines[0]?.peer.id,
     handlers: () => [
-      peerCall('logs', { follow: z.boolean() }, {}, answer),
-      peerCall('told', {}, { isRoutine: true }, () => []),
-      peerCall('support', {}, {}, function* () {
+      handleCall(LOGS, answer),
+      handleCall({ ...call('told'), isRoutine: true }, () => []),
+      handleCall(call('support'), function* () {
         yield 'first'
         throw new Error('the disk is gone')
       }),
-      peerCall('secret', {}, { isForServers: true }, () => ['key']),
+      handleCall({ ...call('secret'), isForServers: true }, () => ['key']),
     ],
     log: (_, event, { about, message }) => logged.push([event, about ?? message].join(' ').trim()),
     answerMs,
   })
-  await inquiries.join(peer.network)
-  const made = { peer, inquiries }
+  await rpc.join(peer.network)
+  const made = { peer, rpc }
   machines.push(made)
   for (const other of others)
     await eventually(() => expect(other.peer.network.connected()).toContain(peer.id))
@@ -70,14 +69,14 @@ const words = (...all: string[]): Answer =>
     yield* all
   }
 
-async function answered(from: Machine, to: string | null, question = LOGS): Promise<unknown[]> {
+async function answered(from: Machine, to: string | null, asked = LOGS, follow = false): Promise<unknown[]> {
   const items: unknown[] = []
-  for await (const item of await from.inquiries.ask(to, question, new AbortController().signal))
+  for await (const item of await from.rpc.ask(to, asked, { follow }, new AbortController().signal))
     items.push(item)
   return items
 }
 
-describe('a question about a machine', () => {
+describe('a peer call', () => {
   it('is answered by that machine, by its name or ID, and by this one without any', async () => {
     const one = await machine(words('I am one'))
     const two = await machine(words('I', 'am', 'two'))
@@ -104,7 +103,7 @@ describe('a question about a machine', () => {
 
   it('for servers only is refused to an agent, except on the agent itself', async () => {
     const [server, agent] = [await machine(words()), await machine(words())]
-    const secret = { about: 'secret' }
+    const secret = call('secret')
     expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
     expect(await answered(agent, null, secret)).toEqual(['key'])
     await expect(answered(agent, 'rack-1', secret)).rejects.toMatchObject({ code: 'MUSTER_E_NOT_SERVER' })
@@ -113,7 +112,7 @@ describe('a question about a machine', () => {
   it('of a later release is named as such', async () => {
     const one = await machine(words())
     await machine(words('something'))
-    const later = { about: 'weather' }
+    const later = call('weather')
     await expect(answered(one, 'rack-2', later)).rejects.toThrow('rack-2 runs an older muster')
   })
 
@@ -127,7 +126,7 @@ describe('a question about a machine', () => {
     })
     const seen: unknown[] = []
     const following = (async () => {
-      const items = await one.inquiries.ask('rack-2', LOGS, new AbortController().signal)
+      const items = await one.rpc.ask('rack-2', LOGS, { follow: false }, new AbortController().signal)
       for await (const item of items) seen.push(item)
     })()
     following.catch(() => undefined)
@@ -148,7 +147,7 @@ describe('a question about a machine', () => {
       ended = true
     })
     const leaving = new AbortController()
-    for await (const item of await one.inquiries.ask('rack-2', LOGS, leaving.signal)) {
+    for await (const item of await one.rpc.ask('rack-2', LOGS, { follow: false }, leaving.signal)) {
       expect(item).toBe('first')
       leaving.abort()
     }
@@ -173,9 +172,9 @@ describe('a question about a machine', () => {
   it('that no person asked is not logged, unless it fails', async () => {
     const one = await machine(words())
     await machine(words())
-    await answered(one, 'rack-2', { about: 'told', ids: [] })
+    await answered(one, 'rack-2', call('told'))
     expect(logged).toEqual([])
-    await expect(answered(one, 'rack-2', { about: 'support' })).rejects.toThrow('it failed to answer')
+    await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow('it failed to answer')
     expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
   })
 
@@ -190,7 +189,7 @@ describe('a question about a machine', () => {
       yield 'last'
     }, 100)
     await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 stopped in the middle of its answer')
-    expect(await answered(one, 'rack-2', { ...LOGS, follow: true })).toEqual(['first', 'last'])
+    expect(await answered(one, 'rack-2', LOGS, true)).toEqual(['first', 'last'])
   })
 
   it('that is garbage ends its stream, and nothing else', async () => {

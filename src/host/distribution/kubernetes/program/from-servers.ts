@@ -2,8 +2,12 @@
  * Requests the k3s or k0s binary from the servers, which already have full control over other machines. Agents are not
  * asked: they need only the network token to join, and must not choose what other machines run as root.
  */
+
 import * as z from 'zod'
 import type { StatusDocument } from '../../../../core/status/status.ts'
+import { peerCall } from '../../../net/rpc/call.ts'
+import { firstResponse, itemFrom, liveServers } from '../../../net/rpc/collect.ts'
+import type { AskPeer } from '../../../net/rpc/peers.ts'
 
 export const programRequestSchema = z.object({
   kind: z.enum(['k3s', 'k0s']),
@@ -22,33 +26,20 @@ export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promi
 
 /** The maximum number of servers to ask, leader first. During an upgrade, only some may have the new version. */
 const ASKED_MAX = 7
-const ANSWER_MS = 15_000
 
-interface Asking {
-  readonly status: StatusDocument
-  ask(
-    node: string,
-    question: ProgramRequest & { readonly about: 'program' },
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<unknown>>
-}
+/** The response is empty if the server lacks the binary. */
+export const PROGRAM_CALL = peerCall({
+  about: 'program',
+  request: programRequestSchema,
+  item: programOfferSchema,
+  timeoutMs: 15_000,
+})
 
-export async function askServers(
-  { status: { self, nodes, cluster }, ask }: Asking,
+export function askServers(
+  { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: AskPeer },
   request: ProgramRequest,
   stopped: AbortSignal,
 ): Promise<ProgramOffer | null> {
-  const servers = nodes
-    .filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
-    .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
-  for (const { id } of servers.slice(0, ASKED_MAX)) {
-    const signal = AbortSignal.any([stopped, AbortSignal.timeout(ANSWER_MS)])
-    try {
-      for await (const item of await ask(id, { about: 'program', ...request }, signal))
-        return programOfferSchema.parse(item)
-    } catch {
-      // Try the next server: this one is offline, or its muster version does not support the request.
-    }
-  }
-  return null
+  const servers = liveServers(nodes, { first: cluster.leader, except: self.id }).slice(0, ASKED_MAX)
+  return firstResponse(servers, (id) => itemFrom(ask, id, PROGRAM_CALL, request, stopped))
 }

@@ -1,9 +1,12 @@
 /** Asks the other machines which k3s version they have, before this machine downloads a release. */
+
 import * as z from 'zod'
-import type { StatusDocument } from '../../../../core/status/status.ts'
+import { peerCall } from '../../../net/rpc/call.ts'
+import type { ClusterCaller } from '../../../net/rpc/collect.ts'
+import { itemFrom } from '../../../net/rpc/collect.ts'
 import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
-export const holdingRequestSchema = z.object({
+const holdingRequestSchema = z.object({
   arch: programRequestSchema.shape.arch,
   /** The wanted k3s version. Null asks which version the machine runs if the settings specify none. */
   version: programRequestSchema.shape.version,
@@ -39,27 +42,18 @@ export type AskHoldings = (
   signal: AbortSignal,
 ) => Promise<Holder[]>
 
-type Question = HoldingRequest & { readonly about: 'holding' }
-
-interface Asking {
-  status(): StatusDocument
-  ask(node: string, question: Question, signal: AbortSignal): Promise<AsyncIterable<unknown>>
-}
-
-const ANSWER_MS = 15_000
+export const HOLDING_CALL = peerCall({
+  about: 'holding',
+  request: holdingRequestSchema,
+  item: holdingSchema,
+  timeoutMs: 15_000,
+  isRoutine: true,
+})
 
 export const holdingsAsker =
-  ({ status, ask }: Asking): AskHoldings =>
+  ({ status, ask }: ClusterCaller): AskHoldings =>
   (request, whom, stopped) => {
     const { self, nodes, cluster } = status()
-    const signal = AbortSignal.any([stopped, AbortSignal.timeout(ANSWER_MS)])
-    const answer = async (id: string, question: Question): Promise<unknown> => {
-      for await (const item of await ask(id, question, signal)) return item
-      return null
-    }
-    const holdingOf = async (id: string): Promise<Holding | null> => {
-      return holdingSchema.parse(await answer(id, { about: 'holding', ...request }))
-    }
     const asked = nodes
       .filter(({ id }) => id !== self.id)
       .filter(({ role, alive }) => role === 'server' || (whom === 'members' && role === 'agent' && alive))
@@ -69,7 +63,7 @@ export const holdingsAsker =
         id,
         name,
         isServer: role === 'server',
-        holding: alive ? await holdingOf(id).catch(() => null) : null,
+        holding: alive ? await itemFrom(ask, id, HOLDING_CALL, request, stopped) : null,
       })),
     )
   }

@@ -43,10 +43,10 @@ const answerSchema = z.object({
 const OBSERVED_ADDRESS: RequestType<z.infer<typeof questionSchema>, z.infer<typeof answerSchema>> = {
   protocol: '/muster/seen/1',
   codec: jsonCodec({ frameBytesMax: 512 }),
-  question: questionSchema,
-  answer: answerSchema,
+  request: questionSchema,
+  response: answerSchema,
   streamsMax: 2,
-  answerMs: 5_000,
+  timeoutMs: 5_000,
 }
 
 export interface ObservedAddressWatch {

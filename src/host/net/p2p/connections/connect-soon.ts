@@ -18,13 +18,3 @@ export async function connectSoon(network: MemberNetwork, id: NodeId, signal: Ab
   }
   return true
 }
-
-/** Connects to a member and returns the stream API. Throws on timeout, or if the network has not started yet. */
-export async function streamsTo(
-  network: MemberNetwork | null,
-  id: NodeId,
-  signal: AbortSignal,
-): Promise<MemberNetwork['streams']> {
-  if (network !== null && (await connectSoon(network, id, signal))) return network.streams
-  throw new Error('it is not connected')
-}

@@ -77,7 +77,7 @@ export async function acceptOrReject(
 /** Opens a relayed stream. Throws RelayRefusedError if the relay refuses, and other errors if it does not answer. */
 export async function requestRelay(name: string, through: Connection, streamsMax: number): Promise<Stream> {
   const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
-  const { answer, conversation } = await startRequest(viaConnection(through), kind, name)
+  const { response: answer, conversation } = await startRequest(viaConnection(through), kind, name)
   if (answer === 'yes') return conversation.frames.unwrap()
   const refusal = new RelayRefusedError(`the relay says ${JSON.stringify(answer)}`)
   conversation.stream.abort(refusal)

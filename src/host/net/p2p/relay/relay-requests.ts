@@ -15,8 +15,8 @@ export const peerIdSchema = z.string().transform((text) => peerIdFromString(text
 export const relayRequest = (protocol: string): RequestType<string, string> => ({
   protocol,
   codec: RELAY_CODEC,
-  question: textSchema,
-  answer: textSchema,
+  request: textSchema,
+  response: textSchema,
   streamsMax: 8,
-  answerMs: ANSWER_MS,
+  timeoutMs: ANSWER_MS,
 })

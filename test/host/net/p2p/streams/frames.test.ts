@@ -83,8 +83,8 @@ it('a peer over its rate limit waits at once, and no longer than necessary', asy
 })
 
 const DOUBLE: RequestType<number, number> = {
-  ...{ protocol: '/double/1', codec: jsonCodec(LIMITS), question: z.number(), answer: z.number() },
-  ...{ streamsMax: 1, answerMs: MS },
+  ...{ protocol: '/double/1', codec: jsonCodec(LIMITS), request: z.number(), response: z.number() },
+  ...{ streamsMax: 1, timeoutMs: MS },
 }
 
 it('a request gets its answer, or an error if there is none, or garbage', async () => {

@@ -1,0 +1,90 @@
+/** Declares the call with which a server asks a member to prepare its factory reset. */
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import { resetMarkSchema } from '../../core/plan/plan.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
+import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
+import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.ts'
+import type { NamedMember } from '../../host/net/rpc/client.ts'
+import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
+import type { PeerClient } from '../../host/net/rpc/peers.ts'
+import { PeerCallError } from '../../host/net/rpc/protocol.ts'
+import { NoResetError } from './errors.ts'
+import type { FactoryReset } from './factory-reset.ts'
+
+const request = z.object({ mark: resetMarkSchema.nullable() })
+const way = z.enum(['muster', 'kairos'])
+const response = z.discriminatedUnion('ok', [
+  z.object({ ok: z.literal(true), way }),
+  z.object({ ok: z.literal(false), message: z.string().max(1_024), hint: z.string().max(1_024) }),
+])
+type ResetResponse = z.infer<typeof response>
+
+const RESET: DedicatedCall<z.infer<typeof request>, ResetResponse> = {
+  protocol: '/muster/factory-reset/1',
+  codec: jsonCodec({ frameBytesMax: 16 * 1024 }),
+  request,
+  response,
+  streamsMax: 8,
+  // The member syncs two files before it responds, possibly to a busy SD card.
+  timeoutMs: 60_000,
+  rate: { perSecond: 5, burst: 50 },
+}
+
+/** Release 15 has this call only on the shared protocol. @until 15 */
+const LEGACY = peerCall({ about: 'factory-reset', request, item: way })
+
+export function resetHandlers(
+  { self, members, log }: Pick<FeatureContext, 'self' | 'members' | 'log'>,
+  prepare: FactoryReset['prepare'],
+): PeerCallHandler[] {
+  const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
+    if (from !== self) {
+      // Only servers may call (rule 9). `isForServers` would drop the stream without telling an agent why.
+      if (!members().some(({ id, role }) => id === from && role === 'server'))
+        return { ok: false, message: 'only a server may ask for this', hint: 'run the command on a server' }
+      log('info', 'reset.asked', { peer: from })
+    }
+    try {
+      return { ok: true, way: await prepare(mark) }
+    } catch (error) {
+      if (error instanceof NoResetError) return { ok: false, message: error.message, hint: error.hint }
+      log('error', 'reset.failed', { message: errorText(error) })
+      return { ok: false, message: 'it could not prepare the reset', hint: 'the log there says why' }
+    }
+  }
+  return [
+    handleDedicated(RESET, ({ mark }, _, from) => run(mark, from)),
+    handleCall(LEGACY, async ({ mark }, _, from) => {
+      const result = await run(mark, from)
+      if (result.ok) return [result.way]
+      throw new PeerCallError('MUSTER_E_NO_RESET', result.message, result.hint)
+    }),
+  ]
+}
+
+/** Prepares a member's reset. If the mark is null, the member only checks that a reset is possible. */
+export type PrepareReset = (
+  member: NamedMember,
+  mark: string | null,
+  signal: AbortSignal,
+) => Promise<ResetResponse>
+
+export const resetCaller =
+  ({ ask, send }: PeerClient): PrepareReset =>
+  ({ id, name }, mark, signal) =>
+    send(id, RESET, { mark }, signal)
+      .then((result) => (result.ok ? result : { ...result, message: `${name}: ${result.message}` }))
+      .catch(async (error: unknown) => {
+        if (!isUnsupportedCall(error)) throw error
+        for await (const item of await ask(id, LEGACY, { mark }, signal))
+          return { ok: true as const, way: way.parse(item) }
+        throw error
+      })
+      .catch((error: unknown): ResetResponse => {
+        if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
+        const hint = 'bring it back; or run `muster node remove NAME`, and choose the reset in its boot menu'
+        return { ok: false, message: `${name} does not answer`, hint }
+      })

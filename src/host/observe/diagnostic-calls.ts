@@ -1,0 +1,38 @@
+/** Declares the peer calls whose responses the API forwards to the CLI. */
+import * as z from 'zod'
+import type { Volume } from '../../core/status/apps/volumes.ts'
+import { VOLUMES_MAX, volumeSchema } from '../../core/status/apps/volumes.ts'
+import { peerCall } from '../net/rpc/call.ts'
+import type { ClusterCaller } from '../net/rpc/collect.ts'
+import { itemsFromAnyServer } from '../net/rpc/collect.ts'
+import { LOG_LINES_MAX } from './journal/journal.ts'
+
+const FORWARDED = { request: z.object({}), item: z.unknown() }
+
+export const SUPPORT_CALL = peerCall({ ...FORWARDED, about: 'support' })
+export const MACHINE_FILE_CALL = peerCall({ ...FORWARDED, about: 'machine-file', isForServers: true })
+export const COMMAND_OUTPUT_CALL = peerCall({ ...FORWARDED, about: 'errand-output', isForServers: true })
+export const LOGS_CALL = peerCall({
+  ...FORWARDED,
+  about: 'logs',
+  request: z.object({
+    of: z.enum(['muster', 'program', 'all']),
+    ageMs: z.number().int().min(0).nullable(),
+    lines: z.number().int().min(0).max(LOG_LINES_MAX),
+    follow: z.boolean(),
+  }),
+})
+
+/** The time for all servers together. The CLI waits ten seconds for the daemon. */
+const VOLUMES_MS = 8_000
+export const VOLUMES_CALL = peerCall({
+  about: 'volumes',
+  request: z.object({}),
+  item: volumeSchema,
+  itemsMax: VOLUMES_MAX,
+  timeoutMs: VOLUMES_MS / 2,
+})
+
+/** Lists the cluster's local volumes. Returns null if no server can read them. */
+export const askVolumes = (caller: ClusterCaller): Promise<Volume[] | null> =>
+  itemsFromAnyServer(caller, VOLUMES_CALL, {}, AbortSignal.timeout(VOLUMES_MS))
