@@ -326,7 +326,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
           machine.handle({ kind: 'serving.baseline', change: baseline })
           return
         }
-        // Like the real host, this one finds no failure without a baseline.
+        // A missing baseline hides the failure here, so that a reboot without one violates rule 17.
         const fails = trial() !== null && isOf(booted, 'podless') && baseline === given.change
         if (fails) counters.add('failed serving checks')
         const result = { failure: fails ? 'no pod starts' : null, isOverdue: false, skipped: null }
