@@ -13,14 +13,14 @@ const backupSchema = z.object({
   id: z.string(),
   name: z.string(),
   at: z.string(),
-  /** Encrypted. */
+  /** The size of the encrypted file. */
   bytes: z.number(),
   kind: z.string(),
   version: z.string().nullable(),
   cluster: z.string(),
   network: z.string(),
   node: z.string(),
-  /** Null without etcd's tool. */
+  /** The etcd revision of the snapshot. Null if etcdutl was not available. */
   revision: z.number().nullable(),
   keys: z.number().nullable(),
   scheduled: z.boolean(),
@@ -29,13 +29,13 @@ const backupSchema = z.object({
 export type BackupDocument = Inferred<typeof backupSchema>
 
 export const backupListSchema = documentOf({
-  /** The newest comes first. */
+  /** The backups, newest first. */
   backups: z.array(backupSchema),
-  /** The places that do not answer. */
+  /** The servers and destinations that could not be listed. */
   silent: z.array(z.object({ name: z.string(), why: z.string() })),
 })
 
-/** See features/backups/takeover.ts. */
+/** Describes which manifests a restore applies. `Takeover` in takeover.ts explains the fields. */
 const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),
@@ -47,9 +47,9 @@ export type TakeoverDocument = Inferred<typeof takeoverSchema>
 export const backupAnswerSchema = outcomeOf(
   z.object({
     backup: backupSchema,
-    /** The places that did not get it. Earlier releases name none. */
+    /** The servers and destinations that did not get a copy. Older releases omit this field. */
     missing: z.array(z.object({ name: z.string(), why: z.string(), hint: z.string() })).default([]),
-    /** For an opened backup of Kubernetes. */
+    /** Present only when a Kubernetes backup was unpacked for a restore. */
     takeover: takeoverSchema.optional(),
   }),
 )
@@ -60,14 +60,14 @@ export const BACKUP_ROUTES = {
     timeoutMs: COMMAND_MS,
     needsServer: true,
   }),
-  /** Without a name, the backup is named after the time. */
+  /** Saves a backup. The default name consists of the network's name and the time. */
   saveBackup: post('/v1/backups', 'datastore', {
     request: z.strictObject({ name: boundedText(4_096).nullable().default(null) }),
     answer: backupAnswerSchema,
     timeoutMs: BACKUP_MS,
     needsServer: true,
   }),
-  /** Unpacks a backup for the command `restore`. `token` has encrypted it, by default the network's. */
+  /** Decrypts and unpacks a backup for the `restore` command. `token` defaults to the network token. */
   openBackup: post('/v1/backups/open', 'datastore', {
     request: z.strictObject({
       from: boundedText(4_096),

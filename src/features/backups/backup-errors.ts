@@ -1,3 +1,4 @@
+/** Defines the errors that backup commands show to the user. */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 
@@ -26,14 +27,14 @@ export const unreadable = (what: string, error: unknown): BackupError =>
       )
     : new BackupError(`${what} cannot be read: ${errorText(error)}`, 'check its permissions and its disk')
 
-/** The backup may be fine: this disk is full, or read-only. */
+/** Reports a write failure, such as a full or read-only disk. The backup itself may be intact. */
 const unwritten = (what: string, why: string): BackupError =>
   new BackupError(
     `could not unpack ${what}: ${why}`,
     'check that the disk of muster’s state directory is writable and has free space, then try again',
   )
 
-/** System errors name the failed call. */
+/** Explains a failure to unpack. A failed system call points to the disk, and any other error to the backup. */
 export const unopened = (what: string, error: unknown): BackupError => {
   const isOfSystem = error instanceof Error && 'syscall' in error
   return (isOfSystem ? unwritten : damaged)(what, errorText(error))

@@ -1,6 +1,6 @@
 /**
- * A backup has a plain header. The rest is encrypted with a key from the network's token, so backup and token
- * are enough for a restore.
+ * Reads and writes backup files. The header is plain text, and the rest is encrypted with a key derived from the
+ * network token, so a restore needs only the file and the token.
  *
  *     muster backup 2\n
  *     {"name": …}\n              {@link backupHeaderSchema}, authenticated too
@@ -8,8 +8,8 @@
  *     16 bytes                    GCM tag
  *     32 bytes                    SHA-256 of all before; needs no key
  *
- * Secrets and settings (saved-settings.ts) are JSON, each behind its length in 4 bytes. Version 1, which a cluster of
- * format level 15 writes, lacks the section of the settings (core/old-formats/backup.ts).
+ * Secrets and settings (saved-settings.ts) are JSON, each with a 4-byte length prefix. Version 1, which a cluster of
+ * format level 15 writes, lacks the settings section (core/old-formats/backup.ts).
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
 import { createReadStream, createWriteStream } from 'node:fs'
@@ -40,46 +40,46 @@ export const HEADER_MAX = 4_096
 const TAG_BYTES = 16
 const SUM_BYTES = 32
 const SALT_BYTES = 32
-/** Safe: each file has its own key. */
+/** A fixed nonce is safe, because each file has its own key. */
 const NONCE = Buffer.alloc(12)
 const SECRETS_MAX = 64 * 1024
-/** 32 manifests of 8 MiB in base64, even if gzip saves nothing. */
+/** Fits 32 manifests of 8 MiB in base64, even if they do not compress. */
 const SETTINGS_MAX = 384 * 1024 ** 2
 
 export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
 
-/** Later releases may add fields. */
+/** The plain-text header of a backup. Later releases may add fields. */
 export const backupHeaderSchema = z.object({
   name: z.string().regex(BACKUP_NAME),
-  /** Server's clock, milliseconds since 1970. */
+  /** The creation time by the server's clock, in milliseconds since 1970. */
   at: z.number().int().min(0),
-  /** Its genesis. */
+  /** The cluster ID, which is the digest of the genesis. */
   cluster: digestSchema,
   network: z.string().max(63),
   node: z.string().max(63),
   kind: z.enum(['etcd', 'k3s', 'k0s']),
   version: z.string().max(128).nullable(),
-  /** The snapshot's. */
+  /** The size of the uncompressed snapshot. */
   bytes: z.number().int().min(0),
-  /** From etcdutl; null: not asked. */
+  /** The snapshot status from etcdutl, or null if etcdutl was not run. */
   status: z.object({ revision: z.number(), keys: z.number() }).nullable(),
   isScheduled: z.boolean(),
   salt: z.base64().max(64),
-  /** Only tells whether a token fits. */
+  /** A key check value, which shows whether a token can decrypt this backup. */
   lock: z.string().max(64),
 })
 export type BackupHeader = z.infer<typeof backupHeaderSchema>
 
 export interface CheckedBackup {
-  /** SHA-256 of the header: its salt is random, and the rest is bound to it. */
+  /** The SHA-256 of the header. It identifies the file, because the salt is random and GCM covers the header. */
   readonly id: Digest
   readonly about: BackupHeader
-  /** The whole file's. */
+  /** The size of the whole file. */
   readonly bytes: number
 }
 
 interface WithSettings {
-  /** Null in backups of plain etcd, and in those of releases before 15. */
+  /** The cluster's settings. Null in backups of plain etcd, and in backups from before release 15. */
   readonly settings: SavedSettings | null
 }
 
@@ -89,11 +89,11 @@ const sum = (...parts: readonly (string | Uint8Array)[]): Buffer => {
   return hash.digest()
 }
 
-const lockOf = (token: Token, salt: Uint8Array): string =>
+const keyCheckOf = (token: Token, salt: Uint8Array): string =>
   sum('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
 
-const isLockedBy = (token: Token, { salt, lock }: BackupHeader): boolean =>
-  lockOf(token, Buffer.from(salt, 'base64')) === lock
+const isEncryptedWith = (token: Token, { salt, lock }: BackupHeader): boolean =>
+  keyCheckOf(token, Buffer.from(salt, 'base64')) === lock
 
 export function parseHeader(
   bytes: Uint8Array,
@@ -123,7 +123,7 @@ export async function sealBackup(
 ): Promise<void> {
   const isOld = !has({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
-  const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: lockOf(token, salt) }
+  const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
   const head = Buffer.from(`${isOld ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
   if (head.length > HEADER_MAX) throw new RangeError('the first lines of a backup are too long')
   const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
@@ -154,7 +154,7 @@ export async function sealBackup(
   }
 }
 
-/** A stage of a pipeline. With null it changes nothing. */
+/** Creates a pipeline stage that transforms each chunk, or passes chunks through if `change` is null. */
 const eachChunk = (change: ((chunk: Uint8Array) => Uint8Array[]) | null) =>
   async function* (chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const chunk of chunks) yield* change?.(chunk) ?? [chunk]
@@ -170,7 +170,7 @@ async function* plaintext(snapshot: string, sections: readonly unknown[]): Async
   yield* createReadStream(snapshot)
 }
 
-/** Verifies the whole file, without a key. */
+/** Verifies the checksum of the whole file. This needs no key. */
 export async function checkBackup(path: string, what = path): Promise<CheckedBackup> {
   const file = await opened(path, what)
   try {
@@ -200,7 +200,7 @@ export async function readBackupHeader(path: string): Promise<CheckedBackup> {
 
 async function opened(path: string, what: string): Promise<FileHandle> {
   try {
-    // Opening a pipe would block until somebody writes.
+    // Opening a FIFO would block until another process writes to it.
     if ((await stat(path)).isFile()) return await open(path, 'r')
   } catch (error) {
     throw unreadable(what, error)
@@ -217,7 +217,7 @@ async function bytesAt(file: FileHandle, at: number, length: number): Promise<Bu
   return bytes.subarray(0, bytesRead)
 }
 
-/** Writes `snapshot` and `secrets.json` into the directory. */
+/** Decrypts a backup, and writes `snapshot` and `secrets.json` into the directory. */
 export async function openBackup(
   path: string,
   tokens: readonly Token[],
@@ -225,7 +225,7 @@ export async function openBackup(
   what: string,
 ): Promise<OpenedBackup & WithSettings> {
   const { about, bytes } = await checkBackup(path, what)
-  const token = tokens.find((one) => isLockedBy(one, about))
+  const token = tokens.find((one) => isEncryptedWith(one, about))
   if (token === undefined) throw otherToken(what)
   const file = await open(path, 'r')
   try {
@@ -258,7 +258,7 @@ export async function openBackup(
     const settings = savedSettingsSchema.nullable().parse(JSON.parse(String(Buffer.concat(saved)) || 'null'))
     const needed = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secrets).toString('utf8')))
     await writeDurably(join(directory, 'secrets.json'), JSON.stringify(needed))
-    // Last: its presence means that all is there.
+    // Rename the snapshot last, because its presence marks the directory as complete.
     await moveDurably(part, join(directory, 'snapshot'))
     return { path: join(directory, 'snapshot'), secrets: needed, settings }
   } catch (error) {
@@ -269,7 +269,7 @@ export async function openBackup(
   }
 }
 
-/** Takes one section off the stream's beginning, and adds it to `pieces`. */
+/** Returns a transform that moves the first length-prefixed section into `pieces`, and passes on the rest. */
 function sectionReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
   let prefix = Buffer.alloc(0)
   let taken = 0

@@ -1,4 +1,4 @@
-/** Where a node finds backups: on its own disk, on other servers, and at external destinations. */
+/** Groups the locations of backups: the local disk, the other servers and the external destinations. */
 import { join } from 'node:path'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
@@ -11,34 +11,34 @@ import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
 
 export class BackupPlaces {
-  /** This machine's own backups. */
-  readonly shelf: BackupFolder
+  /** The backups on this machine's disk. */
+  readonly local: BackupFolder
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
   readonly external: ExternalCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
-  /** Jobs run one after another, because all share a directory and the disk. */
+  /** Jobs run one at a time, because they share the temporary directory and the disk. */
   readonly jobs = new SerialQueue()
 
   constructor(options: BackupOptions, stopped: AbortSignal) {
     const { directory, origin, settings } = options
     this.#options = options
-    this.shelf = new BackupFolder('here', directory, true)
+    this.local = new BackupFolder('here', directory, true)
     this.work = join(directory, 'work')
     this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     const destinations = [folder, this.s3].filter((place) => place !== null)
-    this.external = new ExternalCopies(destinations, this.shelf, settings.keep, options)
+    this.external = new ExternalCopies(destinations, this.local, settings.keep, options)
   }
 
-  /** From now on, other servers can be asked. */
+  /** Enables transfers from other servers, once the network is open. */
   join(streams: Streams): void {
     this.#streams = streams
   }
 
-  /** @throws BackupError if this node is in none */
+  /** Returns this machine's cluster. Throws a BackupError if it is not in a cluster with a datastore. */
   cluster(): BackupCluster {
     const cluster = this.#options.cluster()
     if (cluster !== null) return cluster
@@ -55,10 +55,10 @@ export class BackupPlaces {
   }
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {
-    const { shelf, external } = this
-    const own = { name: cluster?.self.name ?? shelf.name, list: () => shelf.list() }
+    const { local, external } = this
+    const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
     if (cluster === null) return listBackups([own, ...external.places], [])
-    // Servers give agents no list.
+    // Servers refuse to list their backups to an agent.
     return isServer(cluster)
       ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
       : listBackups([own, ...external.places], cluster.servers)

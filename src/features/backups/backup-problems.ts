@@ -1,8 +1,8 @@
-/** Problems in the status: no recent backup, or destinations that lack some. */
+/** Builds the status problems for overdue backups and for missing copies. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupError } from './backup-errors.ts'
 
-/** For clusters older than daily backups. */
+/** Reported by clusters that were formed before daily backups became the default. */
 export const UNSCHEDULED: HostProblem = {
   code: 'backup.unscheduled',
   severity: 'info',
@@ -10,7 +10,7 @@ export const UNSCHEDULED: HostProblem = {
   hint: 'write `muster: {backups: {every: 24h}}` into the configuration of all servers, or `every: 0s` to hide this message',
 }
 
-/** @param lateMs age of the newest backup; infinite: none; null: recent enough */
+/** @param lateMs the age of the newest backup, Infinity if there is none, or null if no backup is overdue */
 export function backupProblems(
   lateMs: number | null,
   failure: string | null,
@@ -30,16 +30,16 @@ export function backupProblems(
           } as const,
         ]),
     ...[...lacking].flatMap(([{ name }, lacks]): HostProblem[] => {
-      const [fault] = lacks.values()
+      const [error] = lacks.values()
       const names = [...lacks.keys()]
-      return fault === undefined
+      return error === undefined
         ? []
         : [
             {
               code: `backup.not-copied.${name}`,
               severity: 'warning',
-              message: `muster cannot copy backups to ${name}, which lacks ${names.length === 1 ? names[0] : `${names.length} of them`}: ${fault.message}`,
-              hint: `${fault.hint}; muster then copies the missing backups by itself`,
+              message: `muster cannot copy backups to ${name}, which lacks ${names.length === 1 ? names[0] : `${names.length} of them`}: ${error.message}`,
+              hint: `${error.hint}; muster then copies the missing backups by itself`,
             },
           ]
     }),

@@ -1,6 +1,6 @@
 /**
- * Makes backups of the datastore, copies them to other servers and external destinations, and opens them for
- * a restore. features/backups/core/schedule.ts decides what is due and what expires.
+ * Saves backups of the datastore, copies them to other servers and external destinations, and unpacks them for a
+ * restore. core/schedule.ts decides when a backup is due and when it expires.
  *
  *     <state>/backups/<name>.backup    encrypted; the date of `….verified` is that of its last check
  *     <state>/backups/open/<id>/       opened for a restore (distribution/opened-backup.ts)
@@ -15,12 +15,11 @@ import { type Token, TokenError } from '../../core/base/token.ts'
 import type { KubernetesSettings, Manifest } from '../../core/kubernetes/settings.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import type { Distribution } from '../../host/distribution/distribution.ts'
 import type { Content } from '../../host/downloads/content.ts'
-import type { LogAndCount } from '../../host/downloads/download-options.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
-import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
@@ -35,13 +34,13 @@ import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
 export interface BackupSettings {
-  /** Null: only on demand. */
+  /** Null if backups are saved only on demand. */
   readonly schedule: BackupSchedule | null
-  /** The configuration sets no schedule. */
+  /** True if the configuration sets no schedule. */
   readonly usesDefault: boolean
-  /** For scheduled and manual backups each. */
+  /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
-  /** A person's directory, such as a mount. */
+  /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
   readonly s3: Omit<S3Options, 'origin' | 'signal'> | null
 }
@@ -51,7 +50,7 @@ export interface BackupCluster {
   readonly network: string
   readonly kind: 'etcd' | 'k3s' | 'k0s'
   readonly self: { readonly id: NodeId; readonly name: string }
-  /** The plan's newest; null for plain etcd. */
+  /** The plan's latest Kubernetes settings, or null for plain etcd. */
   readonly kubernetes: KubernetesSettings | null
   /** The plan's format level. */
   readonly level?: number | undefined
@@ -59,68 +58,65 @@ export interface BackupCluster {
   readonly isRestoring: boolean
   readonly isOwnDatastore: boolean
   readonly isFounder: boolean
-  /** May include this node. */
+  /** All servers, including this machine if it is a server. */
   readonly servers: readonly { readonly id: NodeId; readonly name: string; readonly alive: boolean }[]
 }
 
-export interface BackupOptions extends LogAndCount {
+export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' | 'clock' | 'log' | 'count'> {
   readonly directory: string
   readonly settings: BackupSettings
-  readonly origin: OriginOptions
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
-  /** Has the manifests. */
+  /** The file store that holds the manifests. */
   readonly content: Pick<Content, 'find' | 'adoptLocal' | 'withhold'>
-  /** Towards other servers. */
+  /** The bandwidth limit for transfers to other servers. */
   readonly bytesPerSecond: number | null
-  /** No cluster was on this disk when the daemon started. */
-  readonly isNew: boolean
-  /** Null without a cluster that has a datastore. */
+  /** Returns null unless this machine is in a cluster that has a datastore. */
   cluster(): BackupCluster | null
-  /** The current one, null where unknown here, then earlier ones. */
+  /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
   tokens(): readonly [Token | null, ...Token[]]
 }
 
 export interface SavedBackup extends ListedBackup {
-  /** Reachable places without a copy. */
+  /** The reachable servers and the external destinations that did not get a copy. */
   readonly missing: readonly { readonly name: string; readonly why: string; readonly hint: string }[]
 }
 
 export interface RestorableBackup extends CheckedBackup {
-  /** Null for plain etcd. */
+  /** The manifests that a restore would apply. Null for plain etcd. */
   readonly takeover: Takeover | null
 }
 
-/** Methods throw BackupError or DatastoreError. */
+/** The operations on datastore backups. They throw BackupError or DatastoreError. */
 export interface Backups {
   join(streams: Streams): Promise<void>
   list(): Promise<BackupListing>
-  /** @param name null: network and time */
+  /** Saves a manual backup. The default name consists of the network's name and the time. */
   save(name: string | null): Promise<SavedBackup>
   /**
-   * @param from a name, the start of an ID, an absolute path, or `s3://…`
-   * @param token null: the network's
+   * Decrypts and unpacks a backup for a restore. The token defaults to the network token.
+   * @param from a name, an ID prefix, an absolute path or an `s3://` URL
    */
   open(from: string, token: Token | null): Promise<RestorableBackup>
-  /** Keeps an opened backup for its restore. @returns its manifests; null if it is not open here */
+  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if it is not unpacked here. */
   hold(id: Digest): Promise<readonly Manifest[] | null>
   /**
-   * Before a rollout changes the first server. A failure is only logged: the rollout has a snapshot of its own, and
-   * may be the cure. @param rollout each gets one backup
+   * Saves one backup per rollout, before the first server changes. A failure is only logged, because the rollout takes
+   * its own snapshot and may be the fix for that failure.
    */
   beforeChange(rollout: string): Promise<void>
-  /** It counts as a scheduled one, so it pushes out none that a person made. */
+  /** Saves a backup that counts as scheduled, so that retention deletes no manual backup because of it. */
   beforeShutdown(): Promise<SavedBackup>
-  /** It pushes out only the last one of its kind. */
+  /** Saves a backup after a volume was created. It replaces only the previous backup of this kind. */
   afterNewVolume(): Promise<SavedBackup>
-  /** Null on machines that keep no backups; `at` is null before the first. */
+  /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
   stop(): Promise<void>
 }
 
-const LOOK_MS = 10_000
-/** How long a daemon that stops waits for running work. */
-const LAST_MS = 2_000
+const POLL_MS = 10_000
+/** How long a stopping daemon waits for a running backup job. */
+const STOP_WAIT_MS = 2_000
 
 export function startBackups(options: BackupOptions): Backups {
   const stopping = new AbortController()
@@ -129,17 +125,17 @@ export function startBackups(options: BackupOptions): Backups {
   const peers = new PeerCopies(options, places, defaultSchedule, stopping.signal)
   const saver = new BackupSaver(options, places, peers, (cluster, all) => scheduled.noteSaved(cluster, all))
   const scheduled: ScheduledBackups = new ScheduledBackups(options, places, peers, saver, defaultSchedule)
-  void places.jobs.run(() => places.shelf.clear())
+  void places.jobs.run(() => places.local.clear())
 
-  let isLooking = false
-  const endLooks = pollEvery(LOOK_MS, () => {
-    if (isLooking) return
-    isLooking = true
+  let isPolling = false
+  const stopPolling = pollEvery(POLL_MS, () => {
+    if (isPolling) return
+    isPolling = true
     void scheduled
-      .look()
+      .reconcile()
       .catch((error: unknown) => options.log('warn', 'backup.failed', { message: errorText(error) }))
       .finally(() => {
-        isLooking = false
+        isPolling = false
       })
   })
 
@@ -154,14 +150,14 @@ export function startBackups(options: BackupOptions): Backups {
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
-    afterNewVolume: () => saver.save(nameFor('new-volume'), true),
+    afterNewVolume: () => saver.save(nameFor('new-volume', options.clock.now()), true),
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {
-      endLooks()
+      stopPolling()
       stopping.abort(new Error('the daemon stops'))
       // Cancelled work leaves a temporary file, which the next attempt replaces.
-      await Promise.race([places.jobs.idle(), sleep(LAST_MS, undefined, { ref: false })])
+      await Promise.race([places.jobs.idle(), sleep(STOP_WAIT_MS, undefined, { ref: false })])
     },
   }
 }

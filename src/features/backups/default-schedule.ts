@@ -1,6 +1,6 @@
 /**
- * Whether the cluster makes daily backups by default, as only newer ones do. Servers note it beside their
- * backups, and new ones ask the others: older members would refuse it in genesis or plan.
+ * Records whether daily backups are the cluster's default, which is true only for clusters formed by newer releases.
+ * Older members would reject this flag in the plan, so each server stores it in a file, and new servers ask the others.
  */
 
 import { readFileSync } from 'node:fs'
@@ -10,17 +10,17 @@ import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { makeDirectoryDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 
-/** Like `every: 24h`: all servers agree on the time. */
+/** The default schedule, which equals `every: 24h`. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
-/** `new`: may still found a cluster. */
+/** `new` means that this machine has no cluster yet. If it takes part in forming one, the value becomes `daily`. */
 type Note = 'new' | 'daily'
 
 export class DefaultSchedule {
   readonly #directory: string
   readonly #path: string
   #note: Note | null
-  /** The last write wins. */
+  /** Serialises the writes, so that the last value ends up on disk. */
   readonly #writes = new SerialQueue()
 
   constructor(directory: string, isNew: boolean) {

@@ -1,4 +1,4 @@
-/** Where backups are stored. A copy counts as verified once it was read back. */
+/** Defines the interface of backup storage, and implements it for a directory. */
 import { copyFile, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
@@ -7,21 +7,21 @@ import { BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup, readBackupHeader } from './backup-file.ts'
 
 export interface StoredBackup extends CheckedBackup {
-  /** Milliseconds since 1970; null: never. */
+  /** When this copy was last read back and verified, in milliseconds since 1970. Null if it never was. */
   readonly verifiedAt: number | null
 }
 
-/** Methods throw why it is not available. */
+/** A location from which backups can be read. The methods throw if it is unavailable. */
 export interface BackupSource {
-  /** A server's name, a path, an address. */
+  /** A server name, a path or a URL. */
   readonly name: string
   list(): Promise<StoredBackup[]>
-  /** The caller verifies the file. */
+  /** Copies a backup to a local path. The caller must verify the file. */
   fetch(name: string, path: string): Promise<void>
 }
 
 export interface BackupDestination extends BackupSource {
-  /** Verifies the copy. */
+  /** Stores a copy of the backup, and verifies it by reading it back. */
   put(backup: CheckedBackup, path: string): Promise<void>
   remove(name: string): Promise<void>
 }
@@ -35,8 +35,8 @@ export class BackupFolder implements BackupDestination {
   readonly #isOwn: boolean
 
   /**
-   * @param isOwn muster's own, which we create. A person's must exist: below a missing mount we would fill
-   * the wrong disk
+   * @param isOwn true for muster's own directory, which is created on demand. A configured directory must already
+   * exist, because a missing mount would otherwise fill the wrong disk.
    */
   constructor(name: string, directory: string, isOwn: boolean) {
     this.name = name
@@ -53,7 +53,7 @@ export class BackupFolder implements BackupDestination {
     const found = files
       .filter((file) => file.endsWith(BACKUP_EXTENSION))
       .map((file) => file.slice(0, -BACKUP_EXTENSION.length))
-    const all = await Promise.all(found.map((name) => this.#look(name)))
+    const all = await Promise.all(found.map((name) => this.#readHeader(name)))
     return all.filter((kept) => kept !== null)
   }
 
@@ -76,7 +76,7 @@ export class BackupFolder implements BackupDestination {
     await this.verified(name)
   }
 
-  /** Temporary files of an earlier daemon. */
+  /** Deletes the temporary files that an earlier run of the daemon left behind. */
   async clear(): Promise<void> {
     const files = await readdir(this.#directory).catch(() => [])
     const left = files.filter((file) => file.includes(`${BACKUP_EXTENSION}.`) && /\.(part|back)$/.test(file))
@@ -98,7 +98,7 @@ export class BackupFolder implements BackupDestination {
     await rm(this.path(name), { force: true })
   }
 
-  async #look(name: string): Promise<StoredBackup | null> {
+  async #readHeader(name: string): Promise<StoredBackup | null> {
     try {
       const seen = await readBackupHeader(this.path(name))
       if (seen.about.name !== name) return null

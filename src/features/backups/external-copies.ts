@@ -1,13 +1,15 @@
-/** Copies backups to external destinations, and remembers what each lacks. */
+/** Copies backups to external destinations, and tracks which backups each destination is missing. */
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
-import type { LogAndCount } from '../../host/downloads/download-options.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { asBackupError, BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import { sendsBackup } from './core/schedule.ts'
 import type { BackupDestination, BackupFolder } from './destination.ts'
 import { backupsOfCluster, beyondRetention } from './list-backups.ts'
+
+type Context = Pick<FeatureContext, 'clock' | 'log' | 'count'>
 
 interface Cluster {
   readonly id: Digest
@@ -15,16 +17,16 @@ interface Cluster {
   readonly servers: readonly { readonly name: string; readonly alive: boolean }[]
 }
 
-const MAKE_UP_MS = 10 * 60_000
+const RETRY_MS = 10 * 60_000
 
 export async function applyRetention(
   place: BackupDestination,
   { id: genesis }: Pick<Cluster, 'id'>,
   keep: number,
-  log: LogAndCount['log'],
+  { log, clock }: Context,
 ): Promise<void> {
   const kept = backupsOfCluster(genesis, await place.list())
-  const gone = new Set(beyondRetention(kept, keep))
+  const gone = new Set(beyondRetention(kept, keep, clock.now()))
   for (const { id, about } of kept) {
     if (!gone.has(id)) continue
     await place.remove(about.name)
@@ -35,56 +37,55 @@ export async function applyRetention(
 export class ExternalCopies {
   readonly places: readonly BackupDestination[]
   readonly lacking: ReadonlyMap<BackupDestination, Map<string, BackupError>>
-  readonly #shelf: BackupFolder
+  readonly #local: BackupFolder
   readonly #keep: number
-  readonly #reporter: LogAndCount
-  #madeUpAt = Number.NEGATIVE_INFINITY
-  #isMakingUp = false
+  readonly #context: Context
+  #retriedAt = Number.NEGATIVE_INFINITY
+  #isRetrying = false
 
-  /** @param shelf this server's own backups */
-  constructor(
-    places: readonly BackupDestination[],
-    shelf: BackupFolder,
-    keep: number,
-    reporter: LogAndCount,
-  ) {
+  /** @param local the backups on this server's disk */
+  constructor(places: readonly BackupDestination[], local: BackupFolder, keep: number, context: Context) {
     this.places = places
     this.lacking = new Map(places.map((place) => [place, new Map()]))
-    this.#shelf = shelf
+    this.#local = local
     this.#keep = keep
-    this.#reporter = reporter
+    this.#context = context
   }
 
   async put(cluster: Cluster, backup: CheckedBackup): Promise<void> {
-    await Promise.all(this.places.map((place) => this.#bring(place, cluster, [backup])))
-    // It may take others now, too.
-    this.#madeUpAt = Number.NEGATIVE_INFINITY
+    await Promise.all(this.places.map((place) => this.#upload(place, cluster, [backup])))
+    // A destination may be reachable again, so allow an immediate retry of the missing copies.
+    this.#retriedAt = Number.NEGATIVE_INFINITY
   }
 
-  /** A destination may have been offline for days. */
-  async makeUp(cluster: Cluster): Promise<void> {
-    if (this.#isMakingUp || performance.now() - this.#madeUpAt < MAKE_UP_MS) return
-    this.#isMakingUp = true
-    this.#madeUpAt = performance.now()
+  /** Uploads the backups that a destination has missed, for example while it was offline. */
+  async retryMissing(cluster: Cluster): Promise<void> {
+    if (this.#isRetrying || this.#context.clock.monotonic() - this.#retriedAt < RETRY_MS) return
+    this.#isRetrying = true
+    this.#retriedAt = this.#context.clock.monotonic()
     try {
-      const own = backupsOfCluster(cluster.id, await this.#shelf.list()).filter(
+      const own = backupsOfCluster(cluster.id, await this.#local.list()).filter(
         ({ about, verifiedAt }) =>
           verifiedAt !== null && sendsBackup(about.node, cluster.self.name, cluster.servers),
       )
       const names = new Set(own.map(({ about }) => about.name))
       for (const lacks of this.lacking.values())
         for (const name of lacks.keys()) if (!names.has(name)) lacks.delete(name)
-      await Promise.all(this.places.map((place) => this.#bring(place, cluster, own)))
+      await Promise.all(this.places.map((place) => this.#upload(place, cluster, own)))
     } catch (error) {
-      this.#reporter.log('warn', 'backup.not-copied', { message: errorText(error) })
+      this.#context.log('warn', 'backup.not-copied', { message: errorText(error) })
     } finally {
-      this.#isMakingUp = false
+      this.#isRetrying = false
     }
   }
 
-  /** Never overwrites another backup of the same name. */
-  async #bring(place: BackupDestination, cluster: Cluster, backups: readonly CheckedBackup[]): Promise<void> {
-    const { log } = this.#reporter
+  /** Uploads backups to one destination. It never overwrites a different backup of the same name. */
+  async #upload(
+    place: BackupDestination,
+    cluster: Cluster,
+    backups: readonly CheckedBackup[],
+  ): Promise<void> {
+    const { log, clock } = this.#context
     const lacks = this.lacking.get(place) ?? new Map<string, BackupError>()
     const left = [...backups].sort((a, b) => b.about.at - a.about.at)
     let isChanged = false
@@ -94,14 +95,15 @@ export class ExternalCopies {
         ...backupsOfCluster(cluster.id, kept),
         ...left.map((backup) => ({ ...backup, verifiedAt: null })),
       ]
-      const gone = new Set(beyondRetention(all, this.#keep))
+      const gone = new Set(beyondRetention(all, this.#keep, clock.now()))
       for (let [backup] = left; backup !== undefined; [backup] = left) {
         const { id, about } = backup
         const there = kept.find((one) => one.about.name === about.name)
-        if (there !== undefined && there.id !== id) this.#miss(place, left.splice(0, 1), namesake(about.name))
+        if (there !== undefined && there.id !== id)
+          this.#recordFailure(place, left.splice(0, 1), namesake(about.name))
         else {
           if (!gone.has(id) && (there?.verifiedAt ?? null) === null) {
-            await place.put(backup, this.#shelf.path(about.name))
+            await place.put(backup, this.#local.path(about.name))
             isChanged = true
           }
           lacks.delete(about.name)
@@ -109,25 +111,25 @@ export class ExternalCopies {
         }
       }
     } catch (error) {
-      this.#miss(place, left, error)
+      this.#recordFailure(place, left, error)
     }
     if (!isChanged) return
-    // Keys that may not delete protect well: then a lifecycle rule of the bucket removes old backups.
-    await applyRetention(place, cluster, this.#keep, log).catch((error: unknown) =>
+    // Credentials may lack delete permission on purpose, with a bucket lifecycle rule removing old backups.
+    await applyRetention(place, cluster, this.#keep, this.#context).catch((error: unknown) =>
       log('info', 'backup.not-removed', { place: place.name, message: errorText(error) }),
     )
   }
 
-  #miss(place: BackupDestination, backups: readonly CheckedBackup[], error: unknown): void {
-    const fault = asBackupError(error)
+  #recordFailure(place: BackupDestination, backups: readonly CheckedBackup[], error: unknown): void {
+    const failure = asBackupError(error)
     for (const { about } of backups) {
-      this.#reporter.count('backup.not-copied')
-      this.#reporter.log('warn', 'backup.not-copied', {
+      this.#context.count('backup.not-copied')
+      this.#context.log('warn', 'backup.not-copied', {
         name: about.name,
         to: place.name,
-        message: fault.message,
+        message: failure.message,
       })
-      this.lacking.get(place)?.set(about.name, fault)
+      this.lacking.get(place)?.set(about.name, failure)
     }
   }
 }

@@ -3,7 +3,6 @@
 import { join } from 'node:path'
 import { digest, nodeId } from '../../core/base/ids.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { backupRoutes } from './backup-answers.ts'
 import type { BackupCluster, Backups } from './backups.ts'
@@ -19,12 +18,7 @@ export function backupsFeature(context: FeatureContext): Feature & Omit<Backups,
     distribution: context.datastore,
     bytesPerSecond: config.contentRate,
     tokens: () => [context.token.newest(), config.token],
-    cluster() {
-      const cluster = driver.plan() && clusterSeen(driver.status())
-      const kubernetes = context.settings().k3s ?? null
-      const isFounder = driver.era()?.first.plan.members.some(({ id }) => id === context.self) === true
-      return cluster && { ...cluster, kubernetes, isOwnDatastore: kubernetes?.external !== true, isFounder }
-    },
+    cluster: () => driver.plan() && clusterOf(context),
   })
   return {
     ...backups,
@@ -33,7 +27,7 @@ export function backupsFeature(context: FeatureContext): Feature & Omit<Backups,
     beforeRollout: backups.beforeChange,
     newestBackup: backups.newest,
     async aroundCommand(command, { operator }, send) {
-      const self = driver.status().nodes.find(({ id }) => id === context.self)
+      const self = context.members().find(({ id }) => id === context.self)
       const manifests = manifestsOf(context.settings().k3s)
       const given = await prepareRestore(command, { self, manifests, isSigned: operator !== null }, backups)
       return 'ok' in given ? given : await send(given)
@@ -41,17 +35,13 @@ export function backupsFeature(context: FeatureContext): Feature & Omit<Backups,
   }
 }
 
-const isKept = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
+const hasDatastore = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
 
-function clusterSeen({
-  self,
-  cluster,
-  nodes,
-  distribution,
-  act,
-}: StatusDocument): Omit<BackupCluster, 'kubernetes' | 'isOwnDatastore' | 'isFounder'> | null {
+function clusterOf({ driver, members, settings }: FeatureContext): BackupCluster | null {
+  const { self, cluster, distribution, act } = driver.status()
+  const kubernetes = settings().k3s ?? null
   const { kind } = distribution
-  if (cluster.id === null || self.role === 'pending' || !isKept(kind)) return null
+  if (cluster.id === null || self.role === 'pending' || !hasDatastore(kind)) return null
   return {
     id: digest(cluster.id),
     network: cluster.network,
@@ -60,8 +50,9 @@ function clusterSeen({
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',
     isRestoring: act?.kind === 'reset',
-    servers: nodes
-      .filter(({ role }) => role === 'server')
-      .map(({ id, name, alive }) => ({ id: nodeId(id), name, alive })),
+    kubernetes,
+    isOwnDatastore: kubernetes?.external !== true,
+    isFounder: driver.era()?.first.plan.members.some(({ id }) => id === self.id) === true,
+    servers: members().filter(({ role }) => role === 'server'),
   }
 }

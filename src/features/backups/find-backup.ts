@@ -1,4 +1,4 @@
-/** Finds the backup that a person names, and fetches it if it is not on this machine. */
+/** Finds the backup that the user names, and fetches it if it is not on this machine. */
 import { rm } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
@@ -11,7 +11,7 @@ import type { BackupCluster } from './backups.ts'
 import type { S3Destination } from './s3-destination.ts'
 
 /**
- * @param from a name, the start of an ID, an absolute path, or `s3://…`
+ * @param from a name, an ID prefix, an absolute path or an `s3://` URL
  * @returns a path on this machine, which may be in the temporary directory
  */
 export async function findBackup(
@@ -20,7 +20,7 @@ export async function findBackup(
   places: BackupPlaces,
   log: WriteLog,
 ): Promise<string> {
-  const { shelf, work } = places
+  const { local, work } = places
   if (isAbsolute(from)) return from
   const path = join(work, 'found.backup')
   await rm(work, { recursive: true, force: true })
@@ -42,7 +42,7 @@ export async function findBackup(
       `see \`muster snapshot list\`${silent.length === 0 ? '' : `; no answer from ${silent.map(({ name }) => name).join(', ')}`}`,
     )
   const { name } = backup.about
-  const own = { name: cluster.self.name, take: async () => shelf.path(name) }
+  const own = { name: cluster.self.name, take: async () => local.path(name) }
   const others = [...places.peersOf(cluster), ...places.external.places].map((source) => ({
     name: source.name,
     take: () => source.fetch(name, path).then(() => path),
@@ -71,7 +71,7 @@ async function fetchFromS3(s3: S3Destination | null, from: string, path: string)
   const name = (await s3?.nameIn(from).catch(unreached)) ?? null
   if (s3 === null || name === null)
     throw new BackupError(
-      `cannot get ${from}: this machine’s configuration has ${s3 === null ? 'no S3 address' : `another S3 address, ${s3.name}`}`,
+      `cannot get ${from}: this machine’s configuration has ${s3 === null ? 'no S3 URL' : `another S3 URL, ${s3.name}`}`,
       'set `backups.s3` and `backups.s3_credentials_file`, then try again',
     )
   await s3.fetch(name, path).catch(unreached)

@@ -1,3 +1,4 @@
+/** Merges the backup lists of all locations, and converts them for scheduling and retention. */
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
 import type { CheckedBackup } from './backup-file.ts'
@@ -10,19 +11,19 @@ export interface ListedBackup extends Omit<CheckedBackup, 'about'> {
 }
 
 export interface BackupListing {
-  /** Newest first. */
+  /** The backups, newest first. */
   readonly backups: readonly ListedBackup[]
   readonly silent: readonly { readonly name: string; readonly why: string }[]
 }
 
 const LIST_MS = 10_000
 
-/** @param untold servers that tell an agent nothing */
+/** @param forbidden servers that are reported as unavailable, because this machine is an agent and may not list them */
 export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],
-  untold: readonly { readonly name: string }[],
+  forbidden: readonly { readonly name: string }[],
 ): Promise<BackupListing> {
-  const silent = untold.map(({ name }) => ({ name, why: ONLY_SERVERS }))
+  const silent = forbidden.map(({ name }) => ({ name, why: ONLY_SERVERS }))
   const found = new Map<string, ListedBackup>()
   const lists = await Promise.all(
     sources.map(async (source) => {
@@ -68,8 +69,8 @@ export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): B
 export const backupsOfCluster = (cluster: Digest, all: readonly StoredBackup[]): StoredBackup[] =>
   all.filter(({ about }) => about.cluster === cluster)
 
-export const beyondRetention = (kept: readonly StoredBackup[], keep: number): string[] =>
-  outdatedBackups(kept.map(scheduleViewOfStored), keep, Date.now())
+export const beyondRetention = (kept: readonly StoredBackup[], keep: number, now: number): string[] =>
+  outdatedBackups(kept.map(scheduleViewOfStored), keep, now)
 
 export const scheduleView = ({ id, about, places }: ListedBackup): BackupSeen => ({
   id,

@@ -6,15 +6,15 @@ import type { Backups } from './backups.ts'
 
 interface Restoring {
   readonly self: { readonly id: string; readonly name: string } | undefined
-  /** The cluster's. */
+  /** The cluster's current manifests. */
   readonly manifests: readonly Manifest[]
   readonly isSigned: boolean
 }
 
 /**
- * Checks that a restore's backup is still open here, for it is deleted after an hour. A restore that does not say
- * what becomes of the manifests, as from a script or an older release, gets those that fit the backup.
- * @returns the command to give, or why not
+ * Checks that the backup of a restore is still unpacked here, because unpacked backups are deleted after an hour. If
+ * the command lists no manifests, as from a script or an older release, the backup's manifests are added.
+ * @returns the command to send, or a refusal
  */
 export async function prepareRestore(
   command: Command,
@@ -22,7 +22,7 @@ export async function prepareRestore(
   backups: Pick<Backups, 'hold'>,
 ): Promise<Command | CommandAnswer> {
   if (command.verb !== 'restore' || self === undefined) return command
-  // Another machine's disk cannot be checked from here. Without the backup it would wait for ever.
+  // Another machine's disk cannot be checked from here, and without the backup its restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
     return no('this machine cannot check whether the other one has unpacked the backup', hint)

@@ -1,4 +1,4 @@
-/** Decrypts a backup for a restore, and removes the opened copy again if no restore follows. */
+/** Decrypts a backup for a restore, and deletes the decrypted copy if no restore follows. */
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ import type { BackupOptions, RestorableBackup } from './backups.ts'
 import { findBackup } from './find-backup.ts'
 import { adoptManifests, takeoverOf, unpackManifests } from './takeover.ts'
 
-/** How long a person has to confirm a restore. */
+/** How long the user has to confirm a restore. */
 const OPENED_MS = 60 * 60_000
 
 export async function openForRestore(
@@ -43,7 +43,7 @@ export async function openForRestore(
       )
     await makeDirectoryDurably(directory)
     await needSpace(directory, about.bytes, from)
-    // The plan names one opened backup at most; the same command opens it again.
+    // The path depends only on the backup's ID, so a repeated command unpacks into the same directory.
     const place = openedBackupPath(directory, id)
     const opened = await openBackup(path, tokens, place, from)
     await distribution.checkBackup(opened)
@@ -61,15 +61,16 @@ export async function openForRestore(
 export async function holdOpened(id: Digest, options: BackupOptions): Promise<readonly Manifest[] | null> {
   const opened = openedBackupPath(options.directory, id)
   if (!existsSync(join(opened, 'snapshot'))) return null
-  await utimes(opened, new Date(), new Date())
+  const now = new Date(options.clock.now())
+  await utimes(opened, now, now)
   return options.cluster()?.kubernetes == null ? [] : adoptManifests(opened, options.content)
 }
 
-/** Removes the opened backups that nobody has used for a while, because they hold secrets. */
-export async function forgetOpened(directory: string): Promise<void> {
+/** Deletes unpacked backups that have been unused for an hour, because they contain secrets. */
+export async function deleteStaleUnpacked({ directory, clock }: BackupOptions): Promise<void> {
   const opened = join(directory, 'open')
   for (const id of await readdir(opened).catch(() => [])) {
     const { mtimeMs } = await stat(join(opened, id))
-    if (Date.now() - mtimeMs > OPENED_MS) await rm(join(opened, id), { recursive: true, force: true })
+    if (clock.now() - mtimeMs > OPENED_MS) await rm(join(opened, id), { recursive: true, force: true })
   }
 }

@@ -37,25 +37,25 @@ export class PeerCopies {
     this.#stopped = stopped
   }
 
-  /** In monotonic milliseconds; minus infinity before the first time. */
+  /** The monotonic time at which `catchUp` last finished, or -Infinity if it never did. */
   get caughtUpAt(): number {
     return this.#caughtUpAt
   }
 
   serve(streams: Streams): Promise<void> {
     return serveBackups(streams, {
-      shelf: this.#places.shelf,
+      local: this.#places.local,
       pace: new ByteRateLimit(this.#options.bytesPerSecond),
       mayHave: (peer) => {
         const cluster = this.#options.cluster()
         return cluster !== null && isServer(cluster) && isServer(cluster, peer)
       },
-      look: () => this.catchUp(),
+      catchUp: () => this.catchUp(),
       isDaily: () => this.#defaultSchedule.isDaily,
     })
   }
 
-  /** Asks the living servers to copy a new backup. A failure is only logged. */
+  /** Asks the reachable servers to copy a new backup. A failure is only logged. */
   async offer(cluster: BackupCluster, name: string): Promise<void> {
     const alive = new Set(cluster.servers.filter((server) => server.alive).map(({ id }) => id))
     const asked = this.#places.peersOf(cluster).filter(({ id }) => alive.has(id))
@@ -68,11 +68,11 @@ export class PeerCopies {
     )
   }
 
-  /** Copies from other servers what retention keeps. */
+  /** Fetches the backups that only other servers have, except those that retention would delete. */
   catchUp(): Promise<void> {
     return this.#places.jobs.run(async () => {
-      const { settings, log } = this.#options
-      const { shelf } = this.#places
+      const { settings, clock } = this.#options
+      const { local } = this.#places
       const cluster = this.#options.cluster()
       if (cluster === null || !isServer(cluster)) return
       const peers = this.#places.peersOf(cluster)
@@ -81,21 +81,21 @@ export class PeerCopies {
       const lists = await Promise.all(
         peers.map(async (peer) => ({ peer, kept: await withListTimeout(peer.list()).catch(() => []) })),
       )
-      const all = [...(await shelf.list()), ...lists.flatMap(({ kept }) => kept)]
-      const gone = beyondRetention(backupsOfCluster(cluster.id, all), settings.keep)
+      const all = [...(await local.list()), ...lists.flatMap(({ kept }) => kept)]
+      const gone = beyondRetention(backupsOfCluster(cluster.id, all), settings.keep, clock.now())
       for (const { peer, kept } of lists) {
         for (const backup of kept) {
           const isWanted = backup.about.cluster === cluster.id && !gone.includes(backup.id)
-          if (isWanted && !this.#stopped.aborted && !existsSync(shelf.path(backup.about.name)))
+          if (isWanted && !this.#stopped.aborted && !existsSync(local.path(backup.about.name)))
             await this.#copy(peer, backup)
         }
       }
-      await applyRetention(shelf, cluster, settings.keep, log)
-      this.#caughtUpAt = performance.now()
+      await applyRetention(local, cluster, settings.keep, this.#options)
+      this.#caughtUpAt = clock.monotonic()
     })
   }
 
-  /** A server without a schedule of its own makes daily backups if another does so by default. */
+  /** Enables daily backups if no schedule is configured here, and they are the default on another server. */
   async #learnSchedule(peers: readonly BackupPeer[]): Promise<void> {
     if (!this.#options.settings.usesDefault || this.#defaultSchedule.isDaily) return
     const answers = await Promise.all(peers.map((peer) => withListTimeout(peer.isDaily()).catch(() => false)))
@@ -104,7 +104,7 @@ export class PeerCopies {
 
   async #copy(peer: BackupPeer, backup: CheckedBackup): Promise<void> {
     const { log } = this.#options
-    const { shelf, work } = this.#places
+    const { local, work } = this.#places
     const { name } = backup.about
     const part = join(work, `${name}.copy`)
     try {
@@ -114,7 +114,7 @@ export class PeerCopies {
       await peer.fetch(name, part)
       const checked = await checkBackup(part, name)
       if (checked.id !== backup.id) throw new Error(`${peer.name} sent a different backup`)
-      await shelf.put(checked, part)
+      await local.put(checked, part)
       log('info', 'backup.copied', { name, from: peer.name })
       this.lacking.delete(name)
     } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * Servers exchange backups like other files. Agents get none: they know the token, and must not learn the
- * servers' secrets (rule 9).
+ * Transfers backups between servers with the file transfer protocol. Agents are refused: they know the token that
+ * decrypts a backup, and must not learn the servers' secrets (rule 9).
  */
 import { open, stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,15 +16,15 @@ import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
 
 const PROTOCOL = '/muster/backups/2'
 const LIST = '*'
-/** Asks whether daily backups are the default. */
+/** A pseudo file name that asks whether daily backups are the cluster's default. */
 const DAILY = '+'
 const LIST_BYTES_MAX = 256 * 1024
 const LIST_MAX = 128
-/** For an answer, and each further chunk. */
+/** The timeout for the response, and for each further chunk. */
 const ANSWER_MS = 30_000
-/** For a peer that first copies the backup. */
-const LOOK_MS = 120_000
-/** A server sends to few at a time. */
+/** The timeout for an offer. The peer copies the backup before it responds. */
+const OFFER_MS = 120_000
+/** The delay before retrying a server that has reached its limit of concurrent transfers. */
 const BUSY_MS = 1_000
 
 const keptSchema = z.object({
@@ -35,26 +35,26 @@ const keptSchema = z.object({
 })
 
 interface Ports {
-  readonly shelf: BackupFolder
+  readonly local: BackupFolder
   readonly pace: ByteRateLimit
   mayHave(peer: NodeId): boolean
-  /** Copies what only other servers have. */
-  look(): Promise<void>
+  /** Fetches the backups that only other servers have. */
+  catchUp(): Promise<void>
   isDaily(): boolean
 }
 
 export async function serveBackups(
   streams: Streams,
-  { shelf, pace, mayHave, look, isDaily }: Ports,
+  { local, pace, mayHave, catchUp, isDaily }: Ports,
 ): Promise<void> {
   const find = async (name: string): Promise<ServedFile | null> => {
     if (!BACKUP_NAME.test(name)) return null
-    const path = shelf.path(name)
+    const path = local.path(name)
     const file = await stat(path).catch(() => null)
     return file === null ? null : wholeFile(path, file.size)
   }
   const list = async (): Promise<ServedFile> => {
-    const all = (await shelf.list()).sort((a, b) => b.about.at - a.about.at)
+    const all = (await local.list()).sort((a, b) => b.about.at - a.about.at)
     const text = Buffer.from(JSON.stringify(all.slice(0, LIST_MAX)))
     return wholeFile(text, text.length)
   }
@@ -66,9 +66,9 @@ export async function serveBackups(
     look: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // Who asks has just made it: copy it before answering.
+      // A status query for an unknown backup is an offer from its creator, so fetch the backup before responding.
       if (given === null && from === null) {
-        await look()
+        await catchUp()
         given = await find(file)
       }
       return answer(given)
@@ -99,7 +99,7 @@ export class BackupPeer implements BackupSource {
   async list(): Promise<StoredBackup[]> {
     const chunks: Uint8Array[] = []
     let bytes = 0
-    await this.#take(LIST, async (chunk) => {
+    await this.#download(LIST, async (chunk) => {
       bytes += chunk.length
       if (bytes > LIST_BYTES_MAX) throw new Error('its list is too long')
       chunks.push(chunk)
@@ -113,32 +113,32 @@ export class BackupPeer implements BackupSource {
   async fetch(backup: string, path: string): Promise<void> {
     const file = await open(path, 'w', 0o600)
     try {
-      await this.#take(backup, (chunk) => file.appendFile(chunk))
+      await this.#download(backup, (chunk) => file.appendFile(chunk))
     } finally {
       await file.close()
     }
   }
 
-  /** False for older releases. */
+  /** Whether daily backups are the default on this peer. False for older releases. */
   async isDaily(): Promise<boolean> {
-    return this.#take(DAILY, async () => undefined).then(
+    return this.#download(DAILY, async () => undefined).then(
       () => true,
       () => false,
     )
   }
 
-  /** Makes it copy the backup. */
+  /** Asks the peer to copy a backup from this server, and waits until it has. */
   async offer(backup: string): Promise<void> {
-    const { isWhole } = await this.#ask(backup, null, LOOK_MS, AbortSignal.timeout(LOOK_MS))
+    const { isWhole } = await this.#ask(backup, null, OFFER_MS, AbortSignal.timeout(OFFER_MS))
     if (!isWhole) throw new Error('it could not copy the backup')
   }
 
-  async #take(file: string, store: (chunk: Uint8Array) => Promise<void>): Promise<void> {
-    const silence = new AbortController()
-    const timer = setTimeout(() => silence.abort(new Error('no answer')), ANSWER_MS)
+  async #download(file: string, store: (chunk: Uint8Array) => Promise<void>): Promise<void> {
+    const timeout = new AbortController()
+    const timer = setTimeout(() => timeout.abort(new Error('no answer')), ANSWER_MS)
     try {
-      for (let tries = 0; tries < LOOK_MS / BUSY_MS; tries++) {
-        const { gives, isWhole, bytes, pieces } = await this.#ask(file, 0, ANSWER_MS, silence.signal)
+      for (let tries = 0; tries < OFFER_MS / BUSY_MS; tries++) {
+        const { gives, isWhole, bytes, pieces } = await this.#ask(file, 0, ANSWER_MS, timeout.signal)
         if (!isWhole) throw new Error('it does not have that file')
         timer.refresh()
         if (!gives) {

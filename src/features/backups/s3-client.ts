@@ -1,8 +1,8 @@
 /**
- * One S3 bucket, by AWS' official client. Its bundle (scripts/bundle.ts) loads only where a bucket is set.
+ * Accesses one S3 bucket through the AWS SDK. Its bundle (scripts/bundle.ts) is loaded only if a bucket is configured.
  *
- * By default the client searches the environment, ~/.aws, and the metadata address of clouds. So we pass
- * every setting (`test/features/backups/aws-lookups.test.ts`).
+ * Every setting is passed explicitly, because the SDK would otherwise search the environment, ~/.aws and the cloud
+ * metadata service (`test/features/backups/aws-lookups.test.ts`).
  */
 import { createHash } from 'node:crypto'
 import type { Agent as HttpAgent } from 'node:http'
@@ -18,7 +18,7 @@ export interface BucketOptions {
   readonly isByHost: boolean
   readonly region: string
   readonly keys: S3Keys
-  /** Destroyed with the client. */
+  /** Closing the client also destroys this HTTP agent. */
   readonly agent: HttpAgent
   readonly signal: AbortSignal
 }
@@ -31,9 +31,9 @@ export interface BucketObject {
   readonly tag: string
 }
 
-/** Methods throw what s3-errors.ts explains. */
+/** The methods throw the SDK's errors, which s3-errors.ts translates for the user. */
 export interface BucketClient {
-  /** @returns null where the answer lists all buckets, not one */
+  /** Lists one page of objects. Returns null if the endpoint responds with a list of buckets instead. */
   list(prefix: string, after: string | null): Promise<{ objects: BucketObject[]; next: string | null } | null>
   /** @param range `to` is inclusive */
   read(key: string, range?: { readonly from: number; readonly to?: number }): Promise<Readable>
@@ -43,10 +43,10 @@ export interface BucketClient {
 }
 
 const CONNECT_MS = 10_000
-const SILENCE_MS = 30_000
+const IDLE_TIMEOUT_MS = 30_000
 /**
- * Over TLS Node takes a write that is still going out for silence. A part of 5 MiB in one write would need a
- * line of 1.4 Mbit/s to itself; a slice leaves in time even at 20 kbit/s.
+ * Bodies are written in slices of this size, because Node's idle timeout ignores the progress of a TLS write. A 5 MiB
+ * part in a single write would time out below 1.4 Mbit/s, while a slice completes even at 20 kbit/s.
  */
 const SLICE_BYTES = 64 * 1024
 
@@ -65,11 +65,11 @@ export function openBucket(options: BucketOptions): BucketClient {
       httpAgent: options.agent,
       httpsAgent: options.agent as HttpsAgent,
       connectionTimeout: CONNECT_MS,
-      socketTimeout: SILENCE_MS,
+      socketTimeout: IDLE_TIMEOUT_MS,
     },
     maxAttempts: 3,
     retryMode: 'standard',
-    // Other providers refuse the newer checksums: see below.
+    // Providers other than AWS reject the newer checksum headers, so the middleware below sends Content-MD5.
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
     expectContinueHeader: false,
@@ -83,7 +83,7 @@ export function openBucket(options: BucketOptions): BucketClient {
     disableClockSkewCorrection: false,
     userAgentAppId: 'muster',
   })
-  // Object Lock needs a checksum of each body, and every provider knows this one.
+  // Object Lock requires a checksum of each body, and every provider supports Content-MD5.
   client.middlewareStack.add(
     (next) => (args) => {
       const { request } = args as { request: { body?: unknown; headers: Record<string, string> } }
@@ -93,7 +93,7 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     { step: 'build', name: 'contentMd5' },
   )
-  // This step comes after signing and within each attempt, both of which need the body whole.
+  // Slice the body in a late step, because signing and retries need the whole body.
   client.middlewareStack.add(
     (next) => (args) => {
       const { request } = args as { request: { body?: unknown } }
@@ -104,7 +104,7 @@ export function openBucket(options: BucketOptions): BucketClient {
   )
   return {
     async list(Prefix, after) {
-      // The backups of volumes, further down, may be many thousands of objects.
+      // The delimiter excludes the volume backups in subdirectories, which may be many thousands of objects.
       const asked = {
         Bucket,
         Prefix,
@@ -132,7 +132,7 @@ export function openBucket(options: BucketOptions): BucketClient {
       const end = (): void => abortController.abort()
       abortSignal.addEventListener('abort', end)
       try {
-        // Parts that go at once would starve each other on a slow line.
+        // Upload one part at a time, because parallel parts would starve each other on a slow uplink.
         await new Upload({ client, abortController, queueSize: 1, params: { Bucket, Key, Body } }).done()
       } finally {
         abortSignal.removeEventListener('abort', end)

@@ -1,4 +1,4 @@
-/** Backups in an S3 bucket of any provider. We contact no other address. */
+/** Stores backups in a bucket of any S3 provider. Only the configured endpoint is contacted. */
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
@@ -18,7 +18,7 @@ import type { BucketClient, BucketObject } from './s3-client.ts'
 import { isRefusal, statusOf, toBackupError } from './s3-errors.ts'
 
 export interface S3Options {
-  /** `https://HOST[:PORT]/BUCKET[/PREFIX]`, or as in s3-address.ts. */
+  /** The URL of the bucket: `https://HOST[:PORT]/BUCKET[/PREFIX]`, or another form that s3-address.ts accepts. */
   readonly address: string
   readonly region: string
   readonly credentialsFile: string
@@ -26,25 +26,25 @@ export interface S3Options {
   readonly signal: AbortSignal
 }
 
-/** Of a thousand objects each. With more, the prefix is not for backups alone. */
+/** The limit on list pages of 1,000 objects each. A prefix with more objects holds other data than backups. */
 const PAGES_MAX = 16
 
 export class S3Destination implements BackupDestination {
   readonly #options: S3Options
-  readonly #readings: readonly BucketAddress[]
-  /** The likeliest until the first answer. */
+  readonly #candidates: readonly BucketAddress[]
+  /** The bucket and prefix. This is the most likely interpretation of the URL until the endpoint confirms one. */
   #at: BucketAddress
   #isFound = false
-  /** By key and ETag. */
-  readonly #heads = new Map<string, CheckedBackup>()
+  /** Caches the backup headers by object key and ETag. */
+  readonly #headers = new Map<string, CheckedBackup>()
 
-  /** Sizes of objects that cannot be read now, such as archived ones. Never overwritten. */
+  /** The sizes of objects that cannot be read now, such as archived objects. They are never overwritten. */
   readonly #unread = new Map<string, number>()
 
   constructor(options: S3Options) {
     this.#options = options
-    this.#readings = possibleBuckets(options.address)
-    const [likeliest] = this.#readings
+    this.#candidates = possibleBuckets(options.address)
+    const [likeliest] = this.#candidates
     if (likeliest === undefined) throw new RangeError(`${options.address} names no bucket`)
     this.#at = likeliest
   }
@@ -53,23 +53,23 @@ export class S3Destination implements BackupDestination {
     return `s3://${this.#at.bucket}/${this.#at.prefix}`.replace(/\/$/, '')
   }
 
-  /** Null where `s3://BUCKET/…/NAME` is in another bucket or prefix. */
+  /** Returns the backup name in `s3://BUCKET/…/NAME`, or null if the URL has another bucket or prefix. */
   async nameIn(address: string): Promise<string | null> {
-    await this.#in(async () => undefined)
+    await this.#withBucket(async () => undefined)
     const name = address.slice(this.name.length + 1).replace(/\.backup$/, '')
     return address.startsWith(`${this.name}/`) && BACKUP_NAME.test(name) ? name : null
   }
 
-  /** Tells restic which reading of the address is the right one, and whether this object is below the prefix. */
+  /** Resolves the URL to a bucket and prefix for restic, and checks whether the key exists under that prefix. */
   locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
-    return this.#in(async (bucket) => {
+    return this.#withBucket(async (bucket) => {
       const found = await bucket.list(`${this.#at.prefix}${key}`, null)
       return { ...this.#at, isThere: (found?.objects.length ?? 0) > 0 }
     })
   }
 
   list(): Promise<StoredBackup[]> {
-    return this.#in(async (bucket) => {
+    return this.#withBucket(async (bucket) => {
       const objects = await this.#objects(bucket)
       const notes = new Map(objects.map(({ key, at }) => [key, at]))
       const kept: StoredBackup[] = []
@@ -77,7 +77,7 @@ export class S3Destination implements BackupDestination {
       for (const object of objects) {
         const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
         if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) continue
-        const seen = await this.#look(bucket, object)
+        const seen = await this.#readHeader(bucket, object)
         const verifiedAt = notes.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
         if (seen?.about.name === name) kept.push({ ...seen, verifiedAt })
       }
@@ -86,11 +86,11 @@ export class S3Destination implements BackupDestination {
   }
 
   fetch(name: string, path: string): Promise<void> {
-    return this.#in((bucket) => this.#fetch(bucket, name, path))
+    return this.#withBucket((bucket) => this.#fetch(bucket, name, path))
   }
 
   put(backup: CheckedBackup, path: string): Promise<void> {
-    return this.#in(async (bucket) => {
+    return this.#withBucket(async (bucket) => {
       const { name } = backup.about
       const unread = this.#unread.get(this.#keyOf(name))
       if (unread === backup.bytes) return
@@ -113,7 +113,7 @@ export class S3Destination implements BackupDestination {
   }
 
   remove(name: string): Promise<void> {
-    return this.#in(async (bucket) => {
+    return this.#withBucket(async (bucket) => {
       await bucket.remove(`${this.#keyOf(name)}${VERIFIED_EXTENSION}`)
       await bucket.remove(this.#keyOf(name))
     })
@@ -123,11 +123,11 @@ export class S3Destination implements BackupDestination {
     return `${this.#at.prefix}${name}${BACKUP_EXTENSION}`
   }
 
-  async #in<T>(job: (bucket: BucketClient) => Promise<T>): Promise<T> {
+  async #withBucket<T>(job: (bucket: BucketClient) => Promise<T>): Promise<T> {
     const { credentialsFile: keysFile } = this.#options
     try {
       if (!this.#isFound) await this.#find()
-      return await this.#with(this.#at, job)
+      return await this.#withClient(this.#at, job)
     } catch (error) {
       throw toBackupError(error, {
         host: new URL(this.#options.address).host,
@@ -137,18 +137,21 @@ export class S3Destination implements BackupDestination {
     }
   }
 
-  /** Takes the first reading that is a bucket. */
+  /** Tries each interpretation of the URL, and uses the first one that names a bucket. */
   async #find(): Promise<void> {
     const refusals: unknown[] = []
-    for (const at of this.#readings) {
+    for (const at of this.#candidates) {
       try {
-        const isBucket = await this.#with(at, async (bucket) => (await bucket.list(at.prefix, null)) !== null)
+        const isBucket = await this.#withClient(
+          at,
+          async (bucket) => (await bucket.list(at.prefix, null)) !== null,
+        )
         if (!isBucket) continue
         this.#at = at
         this.#isFound = true
         return
       } catch (error) {
-        // An endpoint that is down does not tell which reading is right.
+        // An unreachable endpoint says nothing about which interpretation of the URL is right.
         if (refusals.length === 0 && !isRefusal(error)) throw error
         refusals.push(error)
       }
@@ -156,7 +159,7 @@ export class S3Destination implements BackupDestination {
     throw refusals[0] ?? new Error('there is no bucket')
   }
 
-  async #with<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
+  async #withClient<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
     const { region, credentialsFile, origin, signal } = this.#options
     const { openBucket } = await import('./s3-client.ts')
     const url = new URL(at.endpoint)
@@ -189,13 +192,13 @@ export class S3Destination implements BackupDestination {
     throw new Error('there are too many objects: give the backups a prefix of their own')
   }
 
-  async #look(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
-    const known = this.#heads.get(`${key} ${tag}`)
+  async #readHeader(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
+    const known = this.#headers.get(`${key} ${tag}`)
     if (known !== undefined) return known
     try {
       const { id, about } = parseHeader(await firstBytes(bucket, key, size), key)
       const seen = { id, about, bytes: size }
-      this.#heads.set(`${key} ${tag}`, seen)
+      this.#headers.set(`${key} ${tag}`, seen)
       return seen
     } catch (error) {
       if (!(error instanceof BackupError) && !isRefusal(error)) throw error
@@ -220,10 +223,10 @@ async function firstBytes(bucket: BucketClient, key: string, size: number): Prom
   return bytes
 }
 
-/** As long as each connection makes progress. */
+/** How often a download is resumed, provided that each connection makes progress. */
 const BREAKS_MAX = 10
 
-/** Resumes where a connection broke. */
+/** Downloads an object, and resumes at the same offset if the connection breaks. */
 async function* bytesOf(bucket: BucketClient, key: string): AsyncGenerator<Buffer> {
   let at = 0
   for (let breaks = 0; ; breaks++) {

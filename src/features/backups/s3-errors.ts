@@ -1,9 +1,10 @@
+/** Translates S3 errors into messages with a hint. */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 
-/** Of the official client. `instanceof` fails across bundles. */
+/** The shape of an AWS SDK error. `instanceof` does not work across bundles. */
 interface Refusal extends Error {
   readonly Region?: string
   readonly Endpoint?: string
@@ -16,7 +17,7 @@ export function statusOf(error: unknown): number | null {
     : null
 }
 
-/** Retrying is useless. */
+/** Whether S3 rejected the request permanently, so that a retry cannot succeed. */
 export const isRefusal = (error: unknown): boolean => {
   const status = statusOf(error)
   return status !== null && status >= 300 && status < 500 && status !== 408 && status !== 429
@@ -44,7 +45,7 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked
     case 'IllegalLocationConstraintException':
       return `write the bucket’s region: backups.s3_region${Region === undefined ? '' : `: ${Region}`}`
     case 'PermanentRedirect':
-      return `the bucket is in another region: write ${Endpoint ?? 'that region’s address'} in backups.s3`
+      return `the bucket is in another region: write ${Endpoint ?? 'that region’s endpoint'} in backups.s3`
     case 'NoSuchBucket':
       return `create the bucket ${bucket} there, or correct backups.s3: https://HOST/BUCKET/PREFIX`
     case 'InvalidObjectState':

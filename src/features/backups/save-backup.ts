@@ -1,4 +1,4 @@
-/** Makes a backup: takes a snapshot, encrypts it, and has it copied to the other places. */
+/** Saves a backup: takes a snapshot, encrypts it, and copies it to the other servers and external destinations. */
 import { existsSync } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -20,7 +20,7 @@ export class BackupSaver {
   readonly #peers: PeerCopies
   readonly #onSaved: OnSaved
   #saving = 0
-  /** The last rollout that got its backup. */
+  /** The last rollout for which a backup was saved. */
   #backedUpFor: string | null = null
 
   constructor(options: BackupOptions, places: BackupPlaces, peers: PeerCopies, onSaved: OnSaved) {
@@ -36,42 +36,44 @@ export class BackupSaver {
 
   async save(name: string | null, isScheduled: boolean): Promise<SavedBackup> {
     if (name !== null) {
-      if (!BACKUP_NAME.test(name)) throw noName(name)
+      if (!BACKUP_NAME.test(name)) throw invalidName(name)
       const { backups } = await this.#places.list(this.#options.cluster())
       if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
     }
-    return this.#spread(this.#places.jobs.run(() => this.#make(name, isScheduled)))
+    return this.#replicate(this.#places.jobs.run(() => this.#make(name, isScheduled)))
   }
 
   async beforeChange(rollout: string): Promise<void> {
     if (rollout === this.#backedUpFor) return
-    const made = this.#places.jobs.run(() => this.#make(nameFor('before-change'), true))
+    const made = this.#places.jobs.run(() =>
+      this.#make(nameFor('before-change', this.#options.clock.now()), true),
+    )
     // The rollout does not wait for the copies.
-    void this.#spread(made).catch((error: unknown) =>
+    void this.#replicate(made).catch((error: unknown) =>
       this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
     )
     if (await made.catch(() => null)) this.#backedUpFor = rollout
   }
 
   async #make(given: string | null, isScheduled: boolean): Promise<CheckedBackup> {
-    const { distribution, content, log } = this.#options
-    const { shelf, work } = this.#places
+    const { distribution, content, clock, log } = this.#options
+    const { local, work } = this.#places
     const cluster = this.#places.cluster()
     const [token] = this.#options.tokens()
     if (token === null)
       throw new BackupError('this node does not know the network’s token yet', 'try again in a moment')
-    const at = Date.now()
+    const at = clock.now()
     const name = given ?? `${cluster.network}-${timeText(at)}`
-    if (!BACKUP_NAME.test(name)) throw noName(name)
-    if (existsSync(shelf.path(name))) throw nameTaken(name)
+    if (!BACKUP_NAME.test(name)) throw invalidName(name)
+    if (existsSync(local.path(name))) throw nameTaken(name)
     await rm(work, { recursive: true, force: true })
     await makeDirectoryDurably(work)
     try {
-      const before = (await shelf.list()).map(({ about }) => about.bytes)
+      const before = (await local.list()).map(({ about }) => about.bytes)
       // The disk holds the snapshot and its backup at once.
       await needSpace(work, 2 * Math.max(0, ...before), name)
       const taken = await distribution.save(work)
-      // Read after the snapshot: a restore must not apply older manifests than its data has seen.
+      // Read the settings after the snapshot, so that a restore never applies manifests older than its data.
       const { id: genesis, network, self, kind, kubernetes } = this.#places.cluster()
       const saved = kubernetes && (await settingsToSave(kind, kubernetes, content.find))
       const about = { name, at, cluster: genesis, network, node: self.name, kind, isScheduled }
@@ -82,10 +84,10 @@ export class BackupSaver {
         { ...taken, settings: saved },
         { ...about, version, status, bytes },
         token,
-        shelf.path(name),
+        local.path(name),
         cluster.level,
       )
-      const checked = await shelf.verify(name)
+      const checked = await local.verify(name)
       log('info', 'backup.saved', { name, bytes: checked.bytes })
       return checked
     } finally {
@@ -93,9 +95,9 @@ export class BackupSaver {
     }
   }
 
-  /** Copies the backup once it is made, applies retention, and tells where it is. */
-  async #spread(made: Promise<CheckedBackup>): Promise<SavedBackup> {
-    const { settings, log } = this.#options
+  /** Waits for the backup, copies it, applies retention, and returns the locations that have it. */
+  async #replicate(made: Promise<CheckedBackup>): Promise<SavedBackup> {
+    const { settings, clock } = this.#options
     const places = this.#places
     this.#saving += 1
     try {
@@ -105,11 +107,11 @@ export class BackupSaver {
         this.#peers.offer(cluster, checked.about.name),
         places.external.put(cluster, checked),
       ])
-      void places.external.makeUp(cluster)
-      await places.jobs.run(() => applyRetention(places.shelf, cluster, settings.keep, log))
+      void places.external.retryMissing(cluster)
+      await places.jobs.run(() => applyRetention(places.local, cluster, settings.keep, this.#options))
       const { backups } = await places.list(cluster)
       this.#onSaved(cluster, backups)
-      const own = { name: cluster.self.name, verifiedAt: Date.now() }
+      const own = { name: cluster.self.name, verifiedAt: clock.now() }
       const found = backups.find(({ id }) => id === checked.id) ?? { ...checked, places: [own] }
       return { ...found, missing: this.#missingAt(cluster, found) }
     } finally {
@@ -127,20 +129,20 @@ export class BackupSaver {
           hint: `see \`muster logs ${name}\``,
         })),
       ...[...this.#places.external.lacking].flatMap(([{ name }, lacks]) => {
-        const fault = lacks.get(about.name)
-        return fault === undefined ? [] : [{ name, why: fault.message, hint: fault.hint }]
+        const error = lacks.get(about.name)
+        return error === undefined ? [] : [{ name, why: error.message, hint: error.hint }]
       }),
     ]
   }
 }
 
-/** @param backups all that exist now, in any place */
+/** @param backups all backups that now exist in any location */
 type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => void
 
-/** As in BACKUP_NAME. */
+/** The length limit in the BACKUP_NAME pattern. */
 const NAME_MAX = 96
 
-const noName = (name: string): BackupError =>
+const invalidName = (name: string): BackupError =>
   new BackupError(
     name.length > NAME_MAX
       ? `the name of a backup can have up to ${NAME_MAX} characters, but this one has ${name.length}`
@@ -151,8 +153,8 @@ const noName = (name: string): BackupError =>
 const nameTaken = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
 
-export const nameFor = (occasion: Occasion): string => `${occasion}-${timeText(Date.now())}`
+export const nameFor = (occasion: Occasion, now: number): string => `${occasion}-${timeText(now)}`
 
-/** Writes a time in UTC, such as 20261220-073018. */
+/** Formats a time in UTC, such as 20261220-073018. */
 const timeText = (at: number): string =>
   new Date(at).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')

@@ -1,4 +1,4 @@
-/** What a backup of Kubernetes knows of its cluster's settings. Later releases may add fields. */
+/** Defines the cluster settings that a Kubernetes backup includes. Later releases may add fields. */
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -11,12 +11,12 @@ export const savedSettingsSchema = z.object({
     .array(
       z.object({
         ...manifestListSchema.element.shape,
-        /** The file, in gzip. Null if the server that made the backup did not have it yet. */
+        /** The gzipped manifest. Null if the server that saved the backup had not received the file yet. */
         packed: z.base64().nullable(),
       }),
     )
     .max(MANIFESTS_MAX),
-  /** Flags that k3s takes only at founding, without dashes. One that is absent is not known. */
+  /** The k3s flags that cannot change after bootstrap, without dashes. The value of an absent flag is unknown. */
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
   /** The servers' arguments; null if they are not known. */
   args: z.array(z.string()).nullable(),

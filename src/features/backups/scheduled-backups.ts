@@ -1,8 +1,9 @@
-/** Makes the backups that the schedule asks for, and knows whether one is overdue. */
+/** Saves the scheduled backups, and reports when a backup is overdue. */
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
+import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
@@ -10,7 +11,7 @@ import type { BackupCluster, BackupOptions } from './backups.ts'
 import { type BackupSeen, dueSince, isOwnTurn, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
-import { forgetOpened } from './open-for-restore.ts'
+import { deleteStaleUnpacked } from './open-for-restore.ts'
 import type { PeerCopies } from './peer-copies.ts'
 import type { BackupSaver } from './save-backup.ts'
 
@@ -18,13 +19,13 @@ import type { BackupSaver } from './save-backup.ts'
 const CATCH_UP_MS = 10 * 60_000
 const RETRY_MS = 5 * 60_000
 
-interface Looked {
+interface ScheduleState {
   readonly seen: readonly BackupSeen[]
   /** Why the last scheduled backup failed here. */
   readonly failure: string | null
   readonly schedule: BackupSchedule | null
-  /** No backups are scheduled, and nobody chose that. */
-  readonly isForgotten: boolean
+  /** True if no backups are scheduled, although the configuration does not disable them. */
+  readonly isUnscheduled: boolean
 }
 
 export class ScheduledBackups {
@@ -33,11 +34,12 @@ export class ScheduledBackups {
   readonly #peers: PeerCopies
   readonly #saver: BackupSaver
   readonly #defaultSchedule: DefaultSchedule
-  readonly #begunAt = performance.now()
+  readonly #clock: Clock
+  readonly #begunAt: number
   #wasReady = false
   #failedAt = Number.NEGATIVE_INFINITY
-  /** Null on a machine that keeps no backups, and before the first look. */
-  #looked: Looked | null = null
+  /** The result of the last pass. Null before the first pass, and on machines that are not servers. */
+  #state: ScheduleState | null = null
 
   constructor(
     options: BackupOptions,
@@ -47,28 +49,30 @@ export class ScheduledBackups {
     defaultSchedule: DefaultSchedule,
   ) {
     this.#options = options
+    this.#clock = options.clock
+    this.#begunAt = options.clock.monotonic()
     this.#places = places
     this.#peers = peers
     this.#saver = saver
     this.#defaultSchedule = defaultSchedule
   }
 
-  /** Tidies up, makes the copies that are missing, and saves a backup if one is due and it is this server's turn. */
-  async look(): Promise<void> {
+  /** Deletes stale unpacked backups, makes missing copies, and saves a backup if one is due on this server. */
+  async reconcile(): Promise<void> {
     const cluster = this.#options.cluster()
     if (cluster !== null) await this.#defaultSchedule.noteCluster(cluster.isFounder)
     if (cluster === null || !isServer(cluster)) {
-      this.#looked = null
+      this.#state = null
       return
     }
     this.#wasReady ||= cluster.isReady
-    if (!cluster.isRestoring) await forgetOpened(this.#options.directory)
-    if (performance.now() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
-    // A backup that is being saved is copied anyway. Nobody waits: a slow upload must not delay a due backup.
-    if (!this.#saver.isSaving) void this.#places.external.makeUp(cluster)
-    const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#looked?.failure ?? null)
-    if (schedule === null || !cluster.isReady || performance.now() - this.#failedAt < RETRY_MS) return
-    if (dueSince(schedule, seen, Date.now()) !== null) await this.#saveInOwnTurn(cluster, schedule)
+    if (!cluster.isRestoring) await deleteStaleUnpacked(this.#options)
+    if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
+    // A running save uploads the missing copies itself. Do not await: a slow upload must not delay a due backup.
+    if (!this.#saver.isSaving) void this.#places.external.retryMissing(cluster)
+    const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#state?.failure ?? null)
+    if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_MS) return
+    if (dueSince(schedule, seen, this.#clock.now()) !== null) await this.#saveInOwnTurn(cluster, schedule)
   }
 
   noteSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {
@@ -76,58 +80,60 @@ export class ScheduledBackups {
   }
 
   newest(): { readonly at: number | null } | null {
-    return this.#looked && { at: newestBackup(this.#looked.seen, Date.now()) }
+    return this.#state && { at: newestBackup(this.#state.seen, this.#clock.now()) }
   }
 
   problems(): HostProblem[] {
-    if (this.#looked === null) return []
-    const { schedule, seen, failure, isForgotten } = this.#looked
-    // A datastore that has not come up yet has problems of its own, and nothing to save.
+    if (this.#state === null) return []
+    const { schedule, seen, failure, isUnscheduled } = this.#state
+    // A datastore that has never been ready has nothing to back up, and is reported by other problems.
     const isTooEarly = !this.#wasReady && seen.length === 0
-    const late = schedule === null || isTooEarly ? null : overdueMs(schedule, seen, this.#since(), Date.now())
+    const late =
+      schedule === null || isTooEarly ? null : overdueMs(schedule, seen, this.#since(), this.#clock.now())
     const lacking = new Map<{ readonly name: string }, ReadonlyMap<string, BackupError>>(
       this.#places.external.lacking,
     )
     lacking.set({ name: 'this server' }, this.#peers.lacking)
-    return [...backupProblems(late, failure, lacking), ...(isForgotten ? [UNSCHEDULED] : [])]
+    return [...backupProblems(late, failure, lacking), ...(isUnscheduled ? [UNSCHEDULED] : [])]
   }
 
   async #saveInOwnTurn(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
-    // Another server may have been faster.
+    // Another server may already have saved the due backup.
     await this.#peers.catchUp()
-    const due = dueSince(schedule, await this.#stored(cluster), Date.now())
+    const due = dueSince(schedule, await this.#stored(cluster), this.#clock.now())
     const alive = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
-    if (due === null || !isOwnTurn(schedule, due, this.#since(), cluster.self.id, alive, Date.now())) return
+    if (due === null || !isOwnTurn(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now()))
+      return
     try {
       await this.#saver.save(null, true)
     } catch (error) {
-      this.#failedAt = performance.now()
+      this.#failedAt = this.#clock.monotonic()
       this.#options.count('backup.failed')
       this.#options.log('warn', 'backup.failed', { message: errorText(error) })
-      this.#looked &&= { ...this.#looked, failure: errorText(error) }
+      this.#state &&= { ...this.#state, failure: errorText(error) }
     }
   }
 
   async #stored({ id }: BackupCluster): Promise<BackupSeen[]> {
-    return backupsOfCluster(id, await this.#places.shelf.list()).map(scheduleViewOfStored)
+    return backupsOfCluster(id, await this.#places.local.list()).map(scheduleViewOfStored)
   }
 
-  #note(cluster: BackupCluster, seen: readonly BackupSeen[], failure: string | null): Looked {
+  #note(cluster: BackupCluster, seen: readonly BackupSeen[], failure: string | null): ScheduleState {
     const { settings } = this.#options
     const usesDefault = settings.usesDefault && cluster.isOwnDatastore
     const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY : settings.schedule
     const hasAsked = Number.isFinite(this.#peers.caughtUpAt)
-    const isForgotten =
+    const isUnscheduled =
       usesDefault &&
       schedule === null &&
       hasAsked &&
       !seen.some(({ isScheduled, occasion }) => isScheduled && occasion === undefined)
-    this.#looked = { seen, failure, schedule, isForgotten }
-    return this.#looked
+    this.#state = { seen, failure, schedule, isUnscheduled }
+    return this.#state
   }
 
-  /** Returns the daemon's start by the current clock, which may have been wrong at boot. */
+  /** Returns the daemon's start time by the current wall clock, because the clock may have been wrong at boot. */
   #since(): number {
-    return Date.now() - (performance.now() - this.#begunAt)
+    return this.#clock.now() - (this.#clock.monotonic() - this.#begunAt)
   }
 }

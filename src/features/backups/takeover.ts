@@ -1,5 +1,5 @@
 /**
- * What a restore takes over from a backup of Kubernetes, and what it cannot. It lies beside the opened snapshot:
+ * Decides which manifests and settings a restore takes from a backup. The manifests are unpacked next to the snapshot:
  *
  *     <state>/backups/open/<id>/manifests.json    the manifests that fit the restored data
  *     <state>/backups/open/<id>/<sha256>          their files
@@ -24,26 +24,26 @@ import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
   /**
-   * Those to apply from the restore on. None if the backup does not tell them: any other version of a manifest
-   * would delete the restored objects that it lacks, but without a manifest they all stay.
+   * The manifests to apply after the restore. The list is empty if the backup does not record them, because a different
+   * version of a manifest would delete the restored objects that it lacks.
    */
   readonly manifests: readonly Manifest[]
-  /** Whether the backup tells them. */
+  /** Whether the backup records its manifests. */
   readonly isKnown: boolean
-  /** The cluster's, before the restore. */
+  /** The cluster's manifests before the restore. */
   readonly present: readonly Manifest[]
-  /** Other differences, for the person who is about to confirm. */
+  /** Warnings about other differences, shown before the user confirms. */
   readonly remarks: readonly string[]
 }
 
 export interface RestoringCluster {
   readonly kind: 'k3s' | 'k0s'
   readonly settings: KubernetesSettings
-  /** The backup was made of this very cluster. */
+  /** True if the backup was taken from this same cluster. */
   readonly isSame: boolean
 }
 
-/** @throws BackupError if the data cannot work with how this cluster was founded */
+/** Compares a backup's settings with the cluster's. Throws a BackupError if their bootstrap flags conflict. */
 export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluster, what: string): Takeover {
   const isFixed = cluster.kind === 'k3s' && !cluster.isSame
   const unknown = isFixed ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, what) : []
@@ -61,14 +61,14 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
       ...(unknown.length === 0
         ? []
         : [
-            `the backup does not tell how its cluster was founded. Its data works only if that had these flags, too: ${unknown.join(' ')}`,
+            `the backup does not record its cluster’s bootstrap flags. Its data works here only if that cluster also had: ${unknown.join(' ')}`,
           ]),
       ...(saved?.args == null ? [] : argumentWarnings(saved.args, cluster)),
     ],
   }
 }
 
-/** @returns this cluster's flags that the backup does not tell */
+/** Throws if a bootstrap flag differs. Returns this cluster's flags for which the backup records no value. */
 function checkFixedFlags(
   fixed: SavedSettings['fixed'],
   { server }: KubernetesSettings,
@@ -82,12 +82,12 @@ function checkFixedFlags(
   if (differing.length === 0) return written(unknown, here)
   const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
   throw new BackupError(
-    `${what} is of a cluster with ${needed}, but this one has ${found}, which k3s takes only when a cluster is created`,
+    `${what} is from a cluster with ${needed}, but this one has ${found}, which k3s takes only when a cluster is created`,
     `nothing was changed. Create the cluster again with ${needed} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
   )
 }
 
-/** A restore leaves them as they are: they may name this site's addresses and files. */
+/** Warns about differing server arguments. A restore keeps the current ones, which may be specific to the site. */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [then = [], now = []] = [saved, settings.server.args].map((args) =>
     parseFlags(args, RESERVED[kind].letters)
@@ -118,8 +118,8 @@ export async function unpackManifests(
 }
 
 /**
- * Stores the files, so that all servers can get them once the plan names them.
- * @returns null if they were not unpacked
+ * Adds the unpacked manifests to the file store, so that all servers can fetch them once the plan lists them. Returns
+ * null if they are not unpacked or are damaged.
  */
 export async function adoptManifests(
   opened: string,

@@ -7,6 +7,7 @@ import { type Manifest, plainKubernetes, withManifests } from '../../../src/core
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
 import { prepareRestore } from '../../../src/features/backups/node-backups.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { eventually } from '../../eventually.ts'
 import { GENESIS, SECRETS, snapshotIn, temporary, token } from './fixtures.ts'
 
@@ -58,6 +59,7 @@ function ground(
       },
     },
     bytesPerSecond: null,
+    clock: SYSTEM_CLOCK,
     isNew,
     cluster: () => ({
       id: GENESIS,
@@ -93,7 +95,7 @@ describe('the backups of a server', () => {
     expect(existsSync(checked[0] ?? '')).toBe(true)
     await expect(backups.open('a', null)).rejects.toThrow(/no backup is called a/)
     await expect(backups.open('/nowhere/a.backup', null)).rejects.toThrow(/there is no file/)
-    await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 address/)
+    await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 URL/)
   })
 
   it('refuse names that are no names of files, and those that are taken', async () => {

@@ -5,6 +5,7 @@ import { backupProblems } from '../../../src/features/backups/backup-problems.ts
 import { sendsBackup } from '../../../src/features/backups/core/schedule.ts'
 import { BackupFolder } from '../../../src/features/backups/destination.ts'
 import { ExternalCopies } from '../../../src/features/backups/external-copies.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { backupIn, GENESIS, temporary } from './fixtures.ts'
 
 const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack-1', alive: true }] }
@@ -13,14 +14,18 @@ const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack
 async function ground(names: readonly string[], keep = 8) {
   const directory = join(temporary(), 'usb')
   const place = new BackupFolder('usb', directory, false)
-  const shelf = new BackupFolder('here', join(temporary(), 'backups'), true)
+  const local = new BackupFolder('here', join(temporary(), 'backups'), true)
   const backups = []
   for (const [i, name] of names.entries()) {
     const { path, ...backup } = await backupIn(temporary(), name, 1_000 + i)
-    await shelf.put(backup, path)
+    await local.put(backup, path)
     backups.push(backup)
   }
-  const outside = new ExternalCopies([place], shelf, keep, { log: () => undefined, count: () => undefined })
+  const outside = new ExternalCopies([place], local, keep, {
+    clock: SYSTEM_CLOCK,
+    log: () => undefined,
+    count: () => undefined,
+  })
   const told = () => backupProblems(null, null, outside.lacking)
   const there = async () => (await place.list()).map(({ about }) => about.name).sort()
   return { directory, place, backups, outside, told, there }
@@ -35,14 +40,14 @@ it('all that a place missed gets there once it is back, and a warning stays unti
   mkdirSync(directory)
   await outside.put(CLUSTER, backups[2] ?? expect.fail())
   expect(told()).toMatchObject([{ message: expect.stringContaining('lacks 2 of them') }])
-  await outside.makeUp(CLUSTER)
+  await outside.retryMissing(CLUSTER)
   expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
 })
 
 it('a place gets no more of them than stay there', async () => {
   const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'], 2)
   mkdirSync(directory)
-  await outside.makeUp(CLUSTER)
+  await outside.retryMissing(CLUSTER)
   await outside.put(CLUSTER, backups[0] ?? expect.fail())
   expect([await there(), told()]).toEqual([['b', 'c'], []])
 })
@@ -52,7 +57,7 @@ it('another backup of the same name stays, and does not hold up the others', asy
   mkdirSync(directory)
   const theirs = await backupIn(temporary(), 'b')
   await place.put(theirs, theirs.path)
-  await outside.makeUp(CLUSTER)
+  await outside.retryMissing(CLUSTER)
   expect(await there()).toEqual(['a', 'b'])
   expect((await place.list()).map(({ id }) => id)).toContain(theirs.id)
   expect(told()).toMatchObject([

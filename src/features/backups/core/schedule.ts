@@ -1,39 +1,40 @@
+/** Decides when a datastore backup is due, which server saves it, and which backups retention deletes. */
 import { compareText, type NodeId } from '../../../core/base/ids.ts'
 import type { BackupSchedule } from '../../../core/plan/backup.ts'
 
 const DAY_MS = 86_400_000
 
 /**
- * How many are kept of each. Three go back behind a change, its correction and its rollback. The name of such a
- * backup begins with its occasion.
+ * How many backups are retained for each trigger, which is also the prefix of their names. Three backups reach back to
+ * before a change, its correction and its rollback.
  */
 const KEPT_OF = { 'before-change': 3, 'new-volume': 1 } as const
 export type Occasion = keyof typeof KEPT_OF
 export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
 
-/** `at`: milliseconds since 1970. */
+/** What scheduling and retention need to know about a backup. `at` is in milliseconds since 1970. */
 export interface BackupSeen {
   readonly id: string
   readonly at: number
   readonly isScheduled: boolean
-  /** Why muster made it outside of the schedule. */
+  /** The event that triggered the backup, if muster saved it outside the schedule. */
   readonly occasion?: Occasion | undefined
-  /** Read back and found complete. */
+  /** True if the backup was read back and its checksum matched. */
   readonly isVerified: boolean
 }
 
-/** A large datastore's backup is done by then. */
+/** How long each server gets to save a due backup before the next server tries. A large datastore fits. */
 export const BACKUP_TURN_MS = 5 * 60_000
-/** By then every server has had a turn or two. */
+/** A due backup counts as overdue after this time, in which the servers have had one or two attempts each. */
 export const BACKUP_LATE_MS = 6 * BACKUP_TURN_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
-  // From 1970, so that all servers agree.
+  // Intervals count from the Unix epoch, so that all servers compute the same times.
   const first = atMs % Math.min(everyMs, DAY_MS)
   return first + Math.floor((now - first) / everyMs) * everyMs
 }
 
-/** Without those from a future that only a wrong clock has seen. */
+/** Returns the verified backups, except those that a wrong clock dated in the future. */
 const counted = (seen: readonly BackupSeen[], now: number): BackupSeen[] =>
   seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_TURN_MS)
 
@@ -47,13 +48,13 @@ export function newestBackup(seen: readonly BackupSeen[], now: number): number |
 
 export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], now: number): number | null {
   const due = lastDue(schedule, now)
-  // Manual backups count, too.
+  // A manual backup also satisfies the schedule.
   return newestOf(seen, now) >= due ? null : due
 }
 
 /**
- * Another server begins each time; the next ones wait longer, in case it is away or fails.
- * @param since when this daemon started looking
+ * Whether this server should save the due backup now. The first server rotates, and the others follow in case it fails.
+ * @param since the time at which this daemon started
  */
 export function isOwnTurn(
   { everyMs }: BackupSchedule,
@@ -69,7 +70,7 @@ export function isOwnTurn(
   return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_TURN_MS
 }
 
-/** The backup's maker does, or the first server alive while that is away. */
+/** Whether this server uploads a backup. Its creator does, or else the first reachable server by name. */
 export function sendsBackup(
   maker: string,
   self: string,
@@ -80,12 +81,12 @@ export function sendsBackup(
 }
 
 /**
- * Those with `keep` newer verified ones. Scheduled ones, manual ones and those of each occasion count apart, so that an
- * afternoon of changes does not push out the week's backups.
- * @param seen may list a backup once for each place that has it
+ * Returns the IDs of the backups that have `keep` newer verified backups. Scheduled backups, manual backups and each
+ * trigger are counted separately, so that a series of changes does not displace the daily backups.
+ * @param seen may list a backup once for each location that has it
  */
 export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: number): string[] {
-  // The last entry of an ID stays: the verified one, if any.
+  // The Map keeps the last entry of each ID, so sort the verified copies last.
   const order = [...seen].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
   const each = [...new Map(order.map((one) => [one.id, one])).values()]
   const sorts = Map.groupBy(each, ({ occasion, isScheduled }) => occasion ?? isScheduled)
@@ -96,18 +97,18 @@ export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: 
   })
 }
 
-/** Null if all is well, infinite if there is no backup. */
+/** Returns the age of the newest backup (Infinity if there is none) if a backup is overdue, and null otherwise. */
 export function overdueMs(
   schedule: BackupSchedule,
   seen: readonly BackupSeen[],
   since: number,
   now: number,
 ): number | null {
-  // The last one after which every server has had its turn: a later one must not hide that it was missed.
+  // Use the last due time whose grace period has ended, so that a later due time cannot hide a missed backup.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
   const newest = newestOf(seen, now)
   return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest
 }
 
-/** Older daemons use the same text. */
+/** The reason why an agent cannot list the servers' backups. Older daemons send the same text. */
 export const ONLY_SERVERS = 'only servers are told: ask there'

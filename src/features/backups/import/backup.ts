@@ -1,4 +1,4 @@
-/** Backs up a k3s that muster does not run, encrypted for the network that will take it over. */
+/** Backs up a k3s cluster that muster does not manage, encrypted with the token of the cluster that will import it. */
 import { mkdir, rm, stat } from 'node:fs/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Token } from '../../../core/base/token.ts'
@@ -12,7 +12,7 @@ import { type ExistingK3s, type K3sSnapshot, snapshotExistingK3s } from './exist
 import { filesNamed, type NeededSettings, neededSettings } from './node-args.ts'
 
 export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'> {
-  /** Temporary files go beside it. */
+  /** The output file. Temporary files are created next to it. */
   readonly file: string
   readonly name: string
   readonly node: string
@@ -23,13 +23,13 @@ export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'
 export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   readonly bytes: number
   readonly keys: number
-  /** Null if nothing is known. */
+  /** The settings that the new cluster needs for this data, or null if they are unknown. */
   readonly needed: NeededSettings | null
-  /** False if no Node told the servers' arguments: `needed` then knows only of encryption. */
+  /** False if no Node lists the server arguments. `needed` then covers only Secrets encryption. */
   readonly isComplete: boolean
-  /** What the needed arguments name. */
+  /** The files that the needed arguments refer to. */
   readonly files: readonly string[]
-  /** Nodes whose machines muster would call otherwise. */
+  /** The Nodes to which muster would give a different name. */
   readonly renamed: readonly { readonly from: string; readonly to: string }[]
 }
 

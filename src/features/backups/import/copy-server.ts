@@ -1,6 +1,6 @@
 /**
- * Copies what k3s needs of a server's directory. k3s then writes into the copy, so no link may be left in it:
- * people move `db/etcd` to a faster disk and leave a link behind.
+ * Copies the parts of a k3s server directory that an import needs. k3s later writes to the copy, so the copy must not
+ * contain symlinks to the original data. For example, `db/etcd` is often a symlink to a faster disk.
  */
 import { cp, mkdir, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -8,13 +8,13 @@ import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { needSpace } from '../../../host/downloads/store.ts'
 import { BackupError } from '../backup-errors.ts'
 
-/** The datastore, and the keys to open it. */
+/** Copies the datastore, the certificates and the credentials. */
 export async function copyServer(server: string, copy: string, isSqlite: boolean): Promise<void> {
   try {
     const keys = ['tls', 'cred', 'token'].map((name) => ({ name, from: join(server, name) }))
     const data = isSqlite ? await sqliteFiles(server) : [{ name: 'db/etcd', from: join(server, 'db/etcd') }]
     await mkdir(join(copy, 'db'), { recursive: true, mode: 0o700 })
-    // The copy, the etcd made of it, and the snapshot.
+    // Space is needed for the copy, for the etcd database converted from it, and for the snapshot.
     await needSpace(copy, 3 * (await bytesBehind(data.map(({ from }) => from))), `a copy of ${server}/db`)
     for (const { name, from } of [...data, ...keys])
       await cp(from, join(copy, name), { recursive: true, dereference: true, preserveTimestamps: true })
@@ -34,7 +34,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     )
 }
 
-/** SQLite has its latest writes in files such as `state.db-wal`, beside the file that a link points to. */
+/** Lists the SQLite database and its companions, such as `state.db-wal`, which are next to the symlink's target. */
 async function sqliteFiles(server: string): Promise<{ name: string; from: string }[]> {
   const real = await realpath(join(server, 'db/state.db'))
   const base = basename(real)
@@ -43,7 +43,7 @@ async function sqliteFiles(server: string): Promise<{ name: string; from: string
     .map((name) => ({ name: `db/state.db${name.slice(base.length)}`, from: join(dirname(real), name) }))
 }
 
-/** Follows links. */
+/** Returns the total size of the files and directories, following symlinks. */
 async function bytesBehind(paths: readonly string[]): Promise<number> {
   let bytes = 0
   for (const path of paths) {

@@ -1,8 +1,8 @@
 /**
- * Takes a snapshot of a k3s that muster does not run, and only reads its files.
+ * Takes a snapshot of a k3s server that muster does not manage, without changing its files.
  *
- * A running etcd gives one. Otherwise k3s starts on a copy, on the loopback, and converts SQLite to etcd
- * (`--cluster-init`), or resets the etcd member to a cluster of its own.
+ * A running etcd provides the snapshot directly. Otherwise k3s is started on a copy of the data, on loopback addresses.
+ * It then converts SQLite to etcd (`--cluster-init`), or resets the etcd member to a single-member cluster.
  */
 import { existsSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
@@ -31,11 +31,11 @@ import { serverArgumentsIn } from './node-args.ts'
 
 export interface ExistingK3s {
   readonly data: string
-  /** Null: search the usual paths. */
+  /** The path of the k3s binary, or null to search the usual paths. */
   readonly program: string | null
   readonly work: string
   readonly path: string
-  /** Before the slow part. */
+  /** Called before the data is copied and converted, which is slow. */
   onCopy(): void
 }
 
@@ -44,19 +44,19 @@ export interface K3sSnapshot extends DatastoreSnapshot {
   readonly status: { readonly revision: number; readonly keys: number }
   /** Hash of the cluster's CA. */
   readonly cluster: Digest
-  /** Their names. */
+  /** The names of the Nodes. */
   readonly nodes: readonly string[]
-  /** Null if no Node is a server's, as with `--disable-agent`. */
+  /** The arguments of a k3s server. Null if no server has a Node, as with `--disable-agent`. */
   readonly serverArguments: readonly string[] | null
-  /** Whether k3s has a key for Secrets. */
+  /** Whether k3s encrypts Secrets at rest. */
   readonly isEncrypted: boolean
 }
 
 const URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
-/** etcd listens on 127.0.0.1 as well, and cannot listen twice. */
+/** The node IP of the temporary k3s. It cannot be 127.0.0.1, because etcd would bind that address twice. */
 const ADDRESS = '127.0.0.2'
-const LOOK_MS = 500
-/** k3s copies key by key: 100,000 take minutes. After 15 it exits for want of an API server. */
+const POLL_MS = 500
+/** Converting 100,000 keys takes minutes. k3s exits by itself after 15 minutes without an API server. */
 const CONVERSION_MS = 16 * 60_000
 const PROGRAM_MS = 60_000
 const END_MS = 30_000
@@ -77,7 +77,7 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   if (!hasLog && !isSqlite) throw noDatastore(server)
   const program = await programOf(existing)
   const save = async (from: string, dropped: readonly string[]): Promise<K3sSnapshot> => ({
-    ...(await taken(from, join(work, 'snapshot'), dropped)),
+    ...(await takeSnapshot(from, join(work, 'snapshot'), dropped)),
     version: program.version,
   })
   if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
@@ -93,7 +93,7 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   const copy = join(work, 'k3s')
   await copyServer(server, join(copy, 'server'), isSqlite)
   const start = starterOf(program.path, existing.path)
-  if (!isSqlite) await forgetOthers(start, copy)
+  if (!isSqlite) await resetMembership(start, copy)
   return whileServed(start, copy, () => save(join(copy, 'server'), isSqlite ? EXPIRING : []))
 }
 
@@ -124,8 +124,8 @@ function programOf({ data, work, program, path }: ExistingK3s): Promise<Installe
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }
 
-/** @param dropped prefixes of keys to delete first: only ever in a copy */
-async function taken(
+/** Saves a snapshot, after deleting the key prefixes in `dropped`. Pass prefixes only for a copy of the data. */
+async function takeSnapshot(
   server: string,
   path: string,
   dropped: readonly string[],
@@ -165,7 +165,7 @@ async function taken(
 }
 
 const NODES = '/registry/minions/'
-/** Nodes have some kilobytes each, and a page must fit into one message. */
+/** The number of Nodes per request. A Node has several kilobytes, and a page must fit into one gRPC message. */
 const PAGE = 20
 
 async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
@@ -197,7 +197,7 @@ const flagsIn = (copy: string): string[] => [
     '--disable-cloud-controller',
     '--disable=servicelb',
   ],
-  // Puts the encryption key into the datastore, without which no other server could read the Secrets.
+  // This flag stores the encryption key in the datastore, where other servers need it to read the Secrets.
   ...(existsSync(join(copy, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
 ]
 
@@ -210,7 +210,7 @@ const starterOf = (program: string, path: string) => (args: readonly string[]) =
     stdin: 'ignore',
     cwd: '/',
     forceKillAfterDelay: END_MS,
-    // People's config files belong to the old cluster, and may name a server to join.
+    // Ignore the existing config files: they belong to the old cluster, and may name a server to join.
     env: { PATH: path, K3S_CONFIG_FILE: '/dev/null' },
     extendEnv: false,
   })
@@ -221,8 +221,8 @@ const failed = (output: string): BackupError =>
     'the original data is unchanged; check whether k3s starts as usual, then try again',
   )
 
-/** One member of several has no quorum until it is reset. */
-async function forgetOthers(start: Start, copy: string): Promise<void> {
+/** Resets the copied etcd member to a single-member cluster, because it has no quorum otherwise. */
+async function resetMembership(start: Start, copy: string): Promise<void> {
   const { all } = await start([...flagsIn(copy), '--cluster-reset'])
   if (!wasReset(all)) throw failed(all)
 }
@@ -236,12 +236,12 @@ async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>)
   })
   try {
     const begun = performance.now()
-    while (!(await isWhole(join(copy, 'server')))) {
+    while (!(await isConverted(join(copy, 'server')))) {
       if (hasEnded || performance.now() - begun > CONVERSION_MS) {
         k3s.kill()
         throw failed(await ended)
       }
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     }
     return await use()
   } finally {
@@ -250,8 +250,8 @@ async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>)
   }
 }
 
-/** k3s writes the CA keys last. */
-async function isWhole(server: string): Promise<boolean> {
+/** Whether the conversion has finished. k3s writes the bootstrap data with the CA keys last. */
+async function isConverted(server: string): Promise<boolean> {
   const keys = await etcdCredentials({ server })
   if (keys === null || existsSync(join(server, 'db/state.db'))) return false
   const etcd = connectEtcd(keys)
@@ -264,7 +264,7 @@ async function isWhole(server: string): Promise<boolean> {
   }
 }
 
-/** Without root, only one's own processes are visible. */
+/** Whether any process has the file open. Without root, only the current user's processes are visible. */
 async function isOpen(path: string): Promise<boolean> {
   const file = await stat(path)
   const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name))

@@ -1,10 +1,9 @@
 /**
- * How an existing k3s was started. Each Node lists its arguments, those from files too, but no secrets:
+ * Finds out how an existing k3s was started. Each Node lists its arguments and config file options, without secrets:
  *
  *     k3s.io/node-args: '["server","--cluster-cidr","10.52.0.0/16","--secrets-encryption"]'
  *
- * etcd holds Nodes as Protocol Buffers, with this text behind its length, or as JSON if the API server says
- * so.
+ * etcd stores Nodes as protobuf, where this text has a length prefix, or as JSON if the API server is set to use it.
  */
 import { BinaryReader } from '@bufbuild/protobuf/wire'
 import * as z from 'zod'
@@ -13,9 +12,9 @@ import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 
 const KEY = 'k3s.io/node-args'
 const BRACE = 0x7b
-/** Field 2, length-delimited: a map entry's value. */
+/** The protobuf tag of a map entry's value: field 2, length-delimited. */
 const VALUE_TAG = 0x12
-/** In place of a secret. */
+/** k3s writes this placeholder in place of a secret. */
 const OMITTED = '********'
 
 export function serverArgumentsIn(nodes: readonly Uint8Array[]): readonly string[] | null {
@@ -39,14 +38,14 @@ const nodeSchema = z.object({
   metadata: z.object({ annotations: z.record(z.string(), z.string()).default({}) }),
 })
 
-/** For `distribution:`, to continue with this datastore. */
+/** The `distribution:` settings that the new cluster needs in order to use the imported datastore. */
 export type NeededSettings = Partial<Pick<KubernetesSettings, 'flannel' | 'registry'>> & {
   readonly args?: readonly string[]
 }
 
 /**
- * Settings of one machine, what muster handles differently, and secrets. All others may matter to the data:
- * Services have addresses of the old CIDR.
+ * Matches flags that are not carried over, because they are per machine, secret, or handled differently by muster. Any
+ * other flag may matter to the data: for example, Services have addresses from the old CIDR.
  */
 const LEFT_OUT = /^(?:node-|etcd-|vpn-|write-kubeconfig|debug$|v$|vmodule$|log$|alsologtostderr$)/
 
@@ -72,7 +71,7 @@ export function neededSettings(given: readonly string[], isEncrypted: boolean): 
   }
 }
 
-/** Such as `--kube-apiserver-arg=audit-policy-file=/…/audit.yaml`. Not logs and sockets, which programs create. */
+/** Returns the files that the arguments refer to, such as an audit policy. Logs and sockets are left out. */
 export const filesNamed = (args: readonly string[]): string[] => [
   ...new Set(
     args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),
@@ -84,9 +83,7 @@ interface Flag {
   readonly value: string | null
 }
 
-/**
- * k3s splits `--name=value` into two words. So a word with dashes and `=` is a value, as of `--kubelet-arg`.
- */
+/** Parses the flags. k3s splits `--name=value` into two words, so a word with `=` is a value even if it has dashes. */
 function flagsOf(args: readonly string[]): Flag[] {
   const flags: Flag[] = []
   for (const [i, arg] of args.entries()) {
