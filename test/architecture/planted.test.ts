@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { compatibilityErrors } from './compatibility.ts'
+import { featureErrors } from './features.ts'
 import { floorErrors, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors } from './mentions.ts'
 import { purityErrors } from './purity.ts'
@@ -241,4 +242,18 @@ describe('a file that the checker cannot read', () => {
   it('is no file without faults', () => {
     expect(() => parseSource('src/core/planted.ts', 'export const = 1')).toThrow('src/core/planted.ts')
   })
+})
+
+it.for([
+  ['Date.now()', 'context.clock'],
+  ['performance.now()', 'context.clock'],
+  ['new Date()', 'context.clock'],
+  ['context.status().nodes', 'context.members()'],
+  ['const { nodes, self } = context.status()', 'context.members()'],
+  ['const a = ({ nodes }: StatusDocument) => nodes', 'context.members()'],
+] as const)('%s is found in the daemon code of a feature, but not in its CLI', ([text, fix]) => {
+  expect(errorsOf(featureErrors, 'src/features/a/planted.ts', text)).toMatchObject([
+    { message: expect.stringContaining(fix) },
+  ])
+  expect(errorsOf(featureErrors, 'src/features/a/cli/planted.ts', text)).toEqual([])
 })

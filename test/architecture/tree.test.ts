@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
 import { compatibilityErrors } from './compatibility.ts'
+import { featureErrors } from './features.ts'
 import { floorErrors, importErrors, ROOMS } from './imports.ts'
 import { mentionErrors, pageErrors, readKnown, readPages } from './mentions.ts'
 import { purityErrors } from './purity.ts'
@@ -32,6 +33,10 @@ describe('the tree', () => {
 
   it('has a core whose floors rest on those below them', () => {
     expect(core.flatMap(floorErrors)).toEqual([])
+  })
+
+  it('has features that take the time and the members from their context', () => {
+    expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
   it('has a pure core', () => {

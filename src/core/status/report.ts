@@ -171,7 +171,7 @@ const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
 /** A member of the plan, with what this machine knows from heartbeats. */
 export interface ClusterMember
   extends Pick<Member, 'id' | 'name' | 'address' | 'role'>,
-    Pick<StatusNode, 'stage' | 'alive' | 'rttMs'> {}
+    Pick<StatusNode, 'stage' | 'alive' | 'lastSeenMs' | 'rttMs'> {}
 
 /** Returns the plan's members, including this machine, sorted by name. */
 export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =>
@@ -184,6 +184,7 @@ export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =
       stage: id === state.id ? stageOf(state, now) : (state.heartbeats.view.nodes.get(id)?.stage ?? null),
       alive: isAlive(state, id, now),
       rttMs: rttTo(state.mesh, id) ?? undefined,
+      lastSeenMs: lastSeen(state, id, now),
     }))
     .sort(byName)
 
@@ -193,7 +194,6 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
       ...member,
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
-      lastSeenMs: lastSeen(state, member.id, now),
       path: pathTo(state, plan, member.id, now),
       ...relayTo(state, plan, member.id),
       ...versionOf(state, member.id),

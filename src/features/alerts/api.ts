@@ -8,10 +8,7 @@ import type { RouteTable } from '../../host/api/route.ts'
 import { get, post } from '../../host/api/route.ts'
 
 const clusterEventsQuerySchema = followQuerySchema.extend({
-  /**
-   * Without it, 0.2.0 gives `app.down` and `app.up` the names of problems.
-   * @until 15
-   */
+  /** Without this flag, 0.2.0 reports `app.down` and `app.up` as problem events. @until 15 */
   apps: z.literal('1').optional(),
 })
 

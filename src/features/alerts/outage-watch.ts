@@ -1,4 +1,4 @@
-/** Follows the apps' outages on servers: the leader looks at the apps, and the others copy what it has found. */
+/** Tracks app outages on the servers. The leader polls the apps, and the other servers copy its results. */
 
 import * as z from 'zod'
 import { type RiskState, watchRisks } from '../../core/status/apps/lasting-risks.ts'
@@ -19,11 +19,11 @@ import { APPS_CALL, APPS_MAX } from '../../host/observe/health/health-poller.ts'
 
 export interface OutageWatchOptions
   extends Pick<FeatureContext, 'status' | 'members' | 'ask' | 'clock' | 'onBug'> {
-  /** From before this daemon started. */
+  /** The outages that were recorded before this daemon started. */
   readonly stored: readonly Outage[]
-  /** Around a shutdown, when apps are meant to be down. */
+  /** True during a shutdown and the following start, when apps are expected to be down. */
   readonly isQuiet?: () => boolean
-  readonly lookMs?: number
+  readonly pollMs?: number
 }
 
 export interface OutageWatch {
@@ -31,14 +31,14 @@ export interface OutageWatch {
   stop(): Promise<void>
 }
 
-const LOOK_MS = 10_000
-/** After a look the leader rests this many times as long, which bounds the cost in a large cluster. */
+const POLL_MS = 10_000
+/** After a poll the leader waits this multiple of the poll's duration, which bounds the load in a large cluster. */
 const REST_TIMES = 10
-/** The same while an alarm may be on its way. */
+/** Replaces REST_TIMES while an outage is suspected or a member is unreachable. */
 const URGENT_TIMES = 2
 const REST_MAX_MS = 60_000
-/** Only a look that reads the pods shows what is at risk. */
-const FULL_LOOK_MS = 60_000
+/** The interval of polls that also read all pods, which is needed to find apps that are at risk. */
+const FULL_POLL_MS = 60_000
 
 export const OUTAGES_CALL = peerCall({
   about: 'outages',
@@ -50,11 +50,11 @@ export const OUTAGES_CALL = peerCall({
 })
 
 export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
-  const { status, members, ask, clock, stored, onBug, lookMs = LOOK_MS } = options
+  const { status, members, ask, clock, stored, onBug, pollMs = POLL_MS } = options
   let state = outageStateOf(stored)
   let untold: RiskState['untold'] = new Map()
   let fullAt = 0
-  /** The last looks. The quickest tells the size of the cluster; a slow one may have waited for an election. */
+  /** The durations of the last polls. The shortest is used, because a slow poll may have waited for an election. */
   let tookMs = [0, 0, 0]
   let ledTerm: number | null = null
   let followedTerm: number | null = null
@@ -62,7 +62,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const lead = async (ending: AbortSignal): Promise<void> => {
     const seen = status()
     if (ledTerm !== seen.cluster.term) {
-      // This server may have been off while another one told of an outage.
+      // Collect the other servers' outages, because this server may have been down when one was reported.
       const others = liveServers(members(), { except: seen.self.id })
       const theirs = await Promise.all(
         others.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, ending)),
@@ -76,12 +76,12 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       untold = new Map()
       return
     }
-    const isFull = Math.abs(clock.now() - fullAt) >= FULL_LOOK_MS
+    const isFull = Math.abs(clock.now() - fullAt) >= FULL_POLL_MS
     const began = clock.monotonic()
     const apps = await firstResponse(liveServers(members(), { first: seen.self.id }), (id) =>
       itemsFrom(ask, id, APPS_CALL, { brief: !isFull }, ending),
     )
-    // Kubernetes does not answer while etcd elects a leader, which is just when apps go down. Their time runs on.
+    // The API is unavailable during an etcd election, which is often when apps fail, so outage timers keep running.
     if (apps === null) {
       state = { ...state, mending: new Map() }
       return
@@ -99,7 +99,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
     const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
     if (theirs === null) return
-    // A new leader may not have collected the outages yet, so the first answer of a term drops none.
+    // A new leader may not have collected the outages yet, so merge its first response instead of replacing.
     const { term } = status().cluster
     state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
     followedTerm = term
@@ -111,17 +111,17 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       const seen = status()
       const { self, cluster } = seen
       if (self.role !== 'server') state = outageStateOf([])
-      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return lookMs
+      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return pollMs
       await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
       const isUrgent = state.suspects.size > 0 || members().some(({ alive }) => !alive)
       return Math.max(
-        lookMs,
+        pollMs,
         Math.min(REST_MAX_MS, (isUrgent ? URGENT_TIMES : REST_TIMES) * Math.min(...tookMs)),
       )
     },
     onError(error) {
       onBug('events.apps', error)
-      return lookMs
+      return pollMs
     },
   })
   return { outages: () => state.outages, stop: () => loop.stop() }

@@ -1,4 +1,4 @@
-/** Events on disk: a restart or power cut neither loses one nor sends it twice. */
+/** Stores events and their delivery state on disk, so that both survive a restart or a power cut. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -13,41 +13,41 @@ import {
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 
 const FILE = 'events.json'
-/** Months of a quiet cluster. The oldest are dropped. */
+/** The oldest events beyond this number are dropped. It covers months in a healthy cluster. */
 const ENTRIES_MAX = 256
 
 const entrySchema = z.object({
   number: z.number().int().min(1),
   notice: clusterEventSchema,
-  /** `nobody`: no receiver, or over by then. Null: still to be sent. */
+  /** Who delivered the event; null while it is pending. `nobody`: there was no webhook, or it was resolved first. */
   sentBy: z.enum(['here', 'another', 'nobody']).nullable(),
 })
 export type OutboxEntry = z.infer<typeof entrySchema>
 
-const bookSchema = z.object({
+const outboxSchema = z.object({
   told: toldSchema.nullable(),
-  /** Those whose events are among the entries, or once were. Earlier releases stored none. */
+  /** The outages for which events were already recorded. Older releases did not store them. */
   outages: z.array(outageSchema).default([]),
   entries: z.array(entrySchema),
-  /** Dropped since the last delivery. */
+  /** The number of undelivered events that were dropped since the last delivery. */
   lost: z.number().int().min(0),
 })
-type Content = z.infer<typeof bookSchema>
+type Content = z.infer<typeof outboxSchema>
 
 export interface ClusterEventOutbox {
   readonly told: DeliveredEvents | null
   readonly outages: readonly Outage[]
   readonly entries: readonly OutboxEntry[]
   readonly lost: number
-  /** Removes a mistaken event with its end, unless the receiver knows of it. */
+  /** Appends events. A false alarm and its resolution are both dropped, unless the alarm was already delivered. */
   add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
-  let content = readBook(path)
-  /** A refusing disk is reported elsewhere. */
+  let content = readOutbox(path)
+  /** Write errors are ignored, because a failing disk is reported elsewhere. */
   const save = async (next: Content): Promise<void> => {
     content = next
     await writeDurably(path, JSON.stringify(next)).catch(() => undefined)
@@ -66,25 +66,25 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
       return content.lost
     },
     async add({ told, notices: all, mistaken }, outages, isToBeSent) {
-      const isUnheard = ({ notice, sentBy }: OutboxEntry): boolean =>
+      const isUnsentFalseAlarm = ({ notice, sentBy }: OutboxEntry): boolean =>
         mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
-      const ends = content.entries.filter(isUnheard).map(({ notice }) => endOf(notice.id))
+      const ends = content.entries.filter(isUnsentFalseAlarm).map(({ notice }) => endOf(notice.id))
       const notices = all.filter(({ id }) => !ends.includes(id))
       const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
       if (notices.length === 0 && isSame) return
       const first = (content.entries.at(-1)?.number ?? 0) + 1
       const entries = [
-        ...content.entries.filter((entry) => !isUnheard(entry)),
+        ...content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
         ...notices.map(
           (notice, n): OutboxEntry => ({ number: first + n, notice, sentBy: isToBeSent ? null : 'nobody' }),
         ),
       ]
-      const given = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
+      const dropped = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
       await save({
         told,
         outages: [...outages],
         entries: entries.slice(-ENTRIES_MAX),
-        lost: content.lost + given.length,
+        lost: content.lost + dropped.length,
       })
     },
     async sent(number, by) {
@@ -96,9 +96,9 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   }
 }
 
-function readBook(path: string): Content {
+function readOutbox(path: string): Content {
   try {
-    return bookSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
+    return outboxSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
   } catch {
     return { told: null, outages: [], entries: [], lost: 0 }
   }

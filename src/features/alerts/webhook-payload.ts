@@ -2,7 +2,7 @@
 import type { EventFormat } from '../../config/local/events.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 
-/** Its fields are released. */
+/** The JSON body of a webhook request. Its fields are a released interface. */
 export interface EventDocument {
   readonly apiVersion: 'muster/v1'
   readonly id: string
@@ -21,9 +21,9 @@ export interface WebhookPayload {
   readonly body: string
 }
 
-/** Longer messages become attachments (docs.ntfy.sh/publish, limitations). */
+/** ntfy turns longer messages into attachments (docs.ntfy.sh/publish, limitations). */
 const NTFY_BYTES_MAX = 4_096
-/** Discord refuses more characters. */
+/** Discord rejects messages with more characters. */
 const CHAT_MAX = 2_000
 
 export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
@@ -31,9 +31,9 @@ export function webhookPayload(format: EventFormat, event: EventDocument): Webho
     case 'json':
       return { headers: { 'content-type': 'application/json' }, body: JSON.stringify(event) }
     case 'ntfy':
-      return ofNtfy(event)
+      return ntfyPayload(event)
     case 'slack':
-      return ofSlack(event)
+      return slackPayload(event)
   }
 }
 
@@ -42,7 +42,7 @@ const TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'rollout.done': 'rollout finished',
   'quorum.lost': 'no leader',
   'quorum.regained': 'leader back',
-  'server.lost': 'server silent',
+  'server.lost': 'server unreachable',
   'server.back': 'server back',
   'server.replaced': 'server replaced',
   'problem.appeared': 'problem',
@@ -53,20 +53,20 @@ const TITLES: Readonly<Record<EventDocument['event'], string>> = {
 }
 const titleOf = ({ cluster, event }: EventDocument): string => `${cluster.network}: ${TITLES[event]}`
 
-/** Priorities as in docs.ntfy.sh/publish: 4 rings longer, 2 is silent. Tags are names of emojis. */
-const OF_NTFY = {
+/** ntfy's priorities and emoji tags (docs.ntfy.sh/publish). Priority 4 vibrates longer, and 2 makes no sound. */
+const NTFY_STYLES = {
   error: { priority: '4', tag: 'rotating_light' },
   warning: { priority: '3', tag: 'warning' },
   info: { priority: '2', tag: 'white_check_mark' },
 } as const
 
-function ofNtfy(event: EventDocument): WebhookPayload {
-  const { priority, tag } = OF_NTFY[event.severity]
+function ntfyPayload(event: EventDocument): WebhookPayload {
+  const { priority, tag } = NTFY_STYLES[event.severity]
   return {
     headers: {
       'content-type': 'text/plain; charset=utf-8',
       'x-title': headerText(titleOf(event)),
-      // Some proxies set `priority` themselves.
+      // Use the `x-` form, because some proxies set the `priority` header themselves.
       'x-priority': priority,
       'x-tags': tag,
     },
@@ -75,12 +75,12 @@ function ofNtfy(event: EventDocument): WebhookPayload {
 }
 
 /**
- * `text` is the only key that Google Chat takes too. Mattermost also turns plain words into mentions, which a
- * zero-width space prevents.
+ * Formats an event for Slack-compatible receivers. Only `text` is sent, because Google Chat accepts no other Slack key.
+ * A zero-width space keeps Mattermost from turning words such as `@all` into mentions.
  */
-function ofSlack(event: EventDocument): WebhookPayload {
+function slackPayload(event: EventDocument): WebhookPayload {
   const text = `${titleOf(event)}\n${textOf(event)}`
-    // Only where it would be read as an escape: in backticks Mattermost shows `&amp;&amp;` as it is.
+    // Escape `&` only where it would start an entity, because Mattermost shows `&amp;` literally in code spans.
     .replace(/&(?=#?\w+;)/g, '&amp;')
     .replaceAll('<', '&lt;')
     .replaceAll('>', '&gt;')
@@ -91,13 +91,13 @@ function ofSlack(event: EventDocument): WebhookPayload {
   }
 }
 
-/** Cuts neither an escape nor a character in two. */
+/** Truncates a chat message without splitting an HTML entity or a surrogate pair. */
 const withinChat = (text: string): string =>
   text.length <= CHAT_MAX ? text : `${text.slice(0, CHAT_MAX - 1).replace(/(?:&\w{0,3}|\p{Cs})$/u, '')}…`
 
 const textOf = ({ message, hint }: EventDocument): string => (hint === '' ? message : `${message}\n${hint}`)
 
-/** Encoded by RFC 2047 if it is not plain ASCII. */
+/** Makes a text safe for an HTTP header. Non-ASCII text is encoded as in RFC 2047. */
 function headerText(text: string): string {
   const line = text.replace(/\p{Cc}+/gu, ' ')
   return /^[ -~]*$/.test(line) ? line : `=?UTF-8?B?${Buffer.from(line).toString('base64')}?=`

@@ -1,7 +1,7 @@
 /**
- * Sends an event to a webhook (webhook-payload.ts), with a key signed as by GitHub and Stripe:
+ * Posts an event to a webhook. If a key is configured, the request is signed in the style of Stripe's webhooks:
  *
- *     POST <address>
+ *     POST <URL>
  *     muster-event-id: <id>
  *     muster-signature: t=<seconds since 1970>,v1=<HMAC-SHA256 of "<t>.<body>" by the key, in hexadecimal>
  */
@@ -24,11 +24,11 @@ export interface Webhook {
   readonly origin: OriginOptions
 }
 
-/** The rest of the URL may be as good as a password. */
+/** Returns only the webhook's host for use in messages, because the rest of the URL may be a credential. */
 export const receiverHost = ({ url }: Webhook): string => new URL(url.reveal()).host
 
-function signature(key: string, body: string): string {
-  const seconds = Math.floor(Date.now() / 1_000)
+function signature(key: string, body: string, now: number): string {
+  const seconds = Math.floor(now / 1_000)
   const digest = createHmac('sha256', key).update(`${seconds}.${body}`).digest('hex')
   return `t=${seconds},v1=${digest}`
 }
@@ -41,12 +41,13 @@ export interface WebhookAnswer {
 export async function postEvent(
   hook: Webhook,
   event: EventDocument,
+  now: number,
   ending: AbortSignal,
 ): Promise<WebhookAnswer> {
   const { headers, body } = webhookPayload(hook.format, event)
   const signal = AbortSignal.any([ending, AbortSignal.timeout(ANSWER_MS)])
-  const signed = hook.key === null ? {} : { 'muster-signature': signature(hook.key.reveal(), body) }
-  const answer = await sent(
+  const signed = hook.key === null ? {} : { 'muster-signature': signature(hook.key.reveal(), body, now) }
+  const answer = await post(
     hook,
     { ...headers, ...signed, 'muster-event-id': encodeURI(event.id) },
     body,
@@ -64,14 +65,14 @@ async function firstLine(answer: IncomingMessage): Promise<string> {
   try {
     for await (const piece of answer) return firstOf(String(piece))
   } catch {
-    // The status has arrived, and it is what counts.
+    // Only the HTTP status matters, so an error in the body is ignored.
   }
   return ''
 }
 
 const firstOf = (text: string): string => (text.trim().split('\n')[0] ?? '').slice(0, ANSWER_SHOWN)
 
-function sent(
+function post(
   { url, origin }: Webhook,
   own: Readonly<Record<string, string>>,
   body: string,

@@ -9,15 +9,15 @@ import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
   /**
-   * Tells what became of each manifest, and with `objects` also the kinds and names of its objects. `check` names an
-   * app whose objects are looked up in Kubernetes, or is `*` for all.
+   * Returns the state of each manifest, and with `objects` also the kinds and names of its objects. `check` names an
+   * app whose objects are looked up in Kubernetes, or is `*` for all apps.
    */
   apps: get('/v1/apps', 'read', {
     request: z.object({ objects: queryFlag, check: boundedText(253).optional() }),
     answer: appsSchema.transform(({ apps }) => apps),
     timeoutMs: COMMAND_MS,
   }),
-  /** Lists the archives of `muster app apply --image`, and with `machines` also who has them. */
+  /** Lists the archives of `muster app apply --image`, and with `machines` also which machines have imported them. */
   appImages: get('/v1/apps/images', 'read', {
     request: z.object({ machines: queryFlag }),
     answer: z.object({
@@ -26,14 +26,14 @@ export const APP_ROUTES = {
     }),
     timeoutMs: COMMAND_MS,
   }),
-  /** Has Kubernetes apply an app's present text again. Only a server begins that. */
+  /** Makes Kubernetes reapply an app's current manifest. This works only on a server. */
   applyAgain: post('/v1/apps/again', 'datastore', {
     request: z.strictObject({ name: boundedText(253), sha256: boundedText(64) }),
     answer: z.object({ hasBegun: z.boolean() }),
     needsServer: true,
     isFirstStep: true,
   }),
-  /** Tells whether Kubernetes has objects of an app of this name that is not in the plan. */
+  /** Reports whether Kubernetes still has objects of an app that is not in the plan. */
   hasLeftovers: get('/v1/leftovers', 'read', {
     request: z.object({ app: z.string().default('') }),
     answer: leftoversSchema.transform(({ hasLeftovers }) => hasLeftovers),

@@ -1,14 +1,14 @@
-/** What is known about an app, which is one manifest of the plan. Readers get it, so it holds no text of one. */
+/** Defines the report on an app, which is one manifest in the plan. Read-only users see it, so it omits the YAML. */
 import * as z from 'zod'
 
 export const REASON_MAX = 600
 
 const word = z.string().max(253)
 export const appObjectSchema = z.object({
-  /** Empty for the core group. */
+  /** The API group, which is empty for the core group. */
   group: word,
   kind: word,
-  /** Null if the manifest names none. */
+  /** Null if the manifest specifies no namespace. */
   namespace: word.nullable(),
   name: word,
 })
@@ -16,27 +16,27 @@ export type AppObject = z.infer<typeof appObjectSchema>
 
 export const straySchema = z.object({
   object: appObjectSchema,
-  /** `taken`: another app has applied it since, and so only that one would delete it. */
+  /** `taken` means that another app has since applied the object, and now owns it. */
   fate: z.enum(['deleted', 'taken']),
 })
 export type Stray = z.infer<typeof straySchema>
 
-/** In place of the name of the app whose objects are checked. */
+/** Used in place of an app name to check the objects of all apps. */
 export const ALL_APPS = '*'
 
 export const appStateSchema = z.object({
   name: word,
   sha256: z.string().max(64),
   state: z.enum(['applied', 'pending', 'refused']),
-  /** Why it is refused, or what it waits for. */
+  /** Why Kubernetes refused the manifest, or what the manifest is waiting for. */
   reason: z.string().max(REASON_MAX).nullable(),
 })
 export type AppState = z.infer<typeof appStateSchema>
 
 export const appReportSchema = appStateSchema.extend({
-  /** Null unless they were asked for and a server can read the text. */
+  /** Null unless the objects were requested and a server can parse the manifest. */
   objects: z.array(appObjectSchema).readonly().nullable(),
-  /** Those of its objects that are no longer its own. Absent unless the app is applied, and a server has checked. */
+  /** The objects that were deleted, or taken over by another app. Absent unless a server checked the applied app. */
   strays: z.array(straySchema).readonly().optional(),
 })
 export type AppReport = z.infer<typeof appReportSchema>

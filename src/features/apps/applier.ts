@@ -1,27 +1,29 @@
-/** What differs between k3s and k0s when muster reads back what became of a manifest. */
+/**
+ * Defines the interface for checking whether the manifest controller of k3s or k0s (the applier) applied a manifest.
+ */
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
-/** One look at a manifest whose present text lies in this server's folder. */
-export interface Look {
+/** The input for one check of a manifest whose current version is in this server's manifest directory. */
+export interface ManifestCheck {
   readonly api: Requests
   readonly node: string
-  /** Only the leader is sure to have the newest text. */
+  /** Only the leader is guaranteed to have the latest version of the manifest. */
   readonly isLeader: boolean
-  /** What k3s calls the Addon, and k0s the stack. */
+  /** The name of the manifest's Addon (k3s) or stack (k0s). */
   readonly owner: string
   readonly sha256: string
   /** When the file was written, in milliseconds since 1970. */
   readonly writtenAt: number
   content(): Promise<ManifestContent>
-  /** For how many milliseconds the applier has been at this stage. Another stage starts at 0. */
+  /** Returns how long the applier has been stuck at this stage. A different stage restarts the count. */
   stalledMs(stage: string): number
-  /** Has the applier try again. It does nothing if the last time was within a minute. */
+  /** Touches the file so that the applier retries, at most once per minute. */
   touch(): Promise<void>
 }
 
-export type ReadApplier = (look: Look) => Promise<Verdict>
+export type ReadApplier = (check: ManifestCheck) => Promise<Verdict>
 
-/** More refusals than these are not read by anybody, and each is a request. */
+/** Limits the dry runs per check, because each one is an API request and only the first errors are shown. */
 export const DRY_RUNS_MAX = 20

@@ -1,6 +1,6 @@
 /**
- * What Kubernetes made of the plan's manifests, on every machine. A working server reads it back itself. All
- * others ask one, often while a manifest is not applied, and rarely after that.
+ * Tracks on every machine whether Kubernetes has applied the plan's manifests. A healthy server queries its own API.
+ * Other machines poll a server: often while a manifest is not applied, and rarely after that.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -34,16 +34,16 @@ import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
 
-export type AppsOptions = FeatureContext & Omit<ReadBackOptions, 'now'>
+export type AppsOptions = FeatureContext & ReadBackOptions
 
 export interface Apps {
   /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
   list(withObjects: boolean, checked?: string): Promise<AppReport[]>
-  /** Has Kubernetes apply a text that it has already. Returns false unless this is a server. */
+  /** Makes Kubernetes reapply an unchanged manifest. Returns false unless this machine is a server. */
   applyAgain(app: PlannedManifest): Promise<boolean>
   /**
-   * Whether Kubernetes has objects of an app that is not in the plan, as after the restore of a backup without
-   * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
+   * Whether Kubernetes has objects of an app that is not in the plan, as after restoring a backup without manifests. A
+   * new manifest of that name would delete the objects that it lacks. False if no server responds.
    */
   hasLeftovers(name: string): Promise<boolean>
   readonly peerCalls: readonly PeerCallHandler[]
@@ -51,7 +51,7 @@ export interface Apps {
   stop(): void
 }
 
-/** A frame is too small for all objects of a large manifest, so they follow their app one by one. */
+/** One item of the app list. Each object follows its app as a separate item, because the frame size is limited. */
 const itemSchema = z.union([
   z.object({ app: appStateSchema, hasObjects: z.boolean() }),
   z.object({ object: appObjectSchema }),
@@ -61,10 +61,10 @@ type AppsItem = z.infer<typeof itemSchema>
 
 const POLL_MS = 5_000
 const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
-/** Servers answer one question a second from each member. */
+/** The minimum delay between calls, because servers accept one call per second from each member. */
 const ASK_AGAIN_MS = 1_500
 const OBJECTS_TIMEOUT_MS = 100_000
-/** A list does not wait longer for a look that is under way. */
+/** How long a list request waits for a running refresh before it returns the cached states. */
 const LIST_WAIT_MS = 3_000
 const ITEMS_MAX = 50_000
 
@@ -99,10 +99,10 @@ const noApiHere = (): PeerCallError =>
 export function startApps(options: AppsOptions): Apps {
   const { self, driver, members, status, ask, clock } = options
   const manifests = (): readonly PlannedManifest[] => driver.settings()?.settings.k3s?.manifests ?? []
-  const readBack = new ReadBack({ ...options, now: clock.monotonic })
+  const readBack = new ReadBack(options)
   let known: readonly AppState[] = []
   let askedAt = Number.NEGATIVE_INFINITY
-  let looking: Promise<void> | null = null
+  let refreshing: Promise<void> | null = null
   let lastError = ''
 
   const states = (): AppState[] =>
@@ -131,7 +131,7 @@ export function startApps(options: AppsOptions): Apps {
   const readHere = async (): Promise<void> => {
     try {
       await withApi((kind, api) =>
-        readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
+        readBack.check({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
       )
     } finally {
       known = ownStates()
@@ -145,13 +145,13 @@ export function startApps(options: AppsOptions): Apps {
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
   const askLeftovers = async (name: string): Promise<boolean> => {
-    // The question for the list of apps may have used up this member's turn.
+    // The preceding call for the app list may have used up this member's rate limit.
     await clock.sleep(ASK_AGAIN_MS)
     const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
     return found?.hasLeftovers ?? false
   }
 
-  /** Returns null if no server answers. */
+  /** Fetches the app reports from another server. Returns null if no server responds. */
   const askServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
     const call =
       objects || checked !== undefined ? { ...LIST_CALL, timeoutMs: OBJECTS_TIMEOUT_MS } : LIST_CALL
@@ -159,7 +159,7 @@ export function startApps(options: AppsOptions): Apps {
     return items === null || items.length > ITEMS_MAX ? null : reportsOf(items)
   }
 
-  const lookOnce = async (isWanted: boolean): Promise<void> => {
+  const refreshOnce = async (isWanted: boolean): Promise<void> => {
     const isDue = readBack.follow(manifests())
     if (!isDue) return
     if (runsControlPlane(options)) return await readHere()
@@ -170,21 +170,21 @@ export function startApps(options: AppsOptions): Apps {
     known = (await askServers(false))?.map(({ objects: _, ...app }) => app) ?? known
   }
 
-  const look = (isWanted: boolean): Promise<void> => {
-    looking ??= lookOnce(isWanted)
+  const refresh = (isWanted: boolean): Promise<void> => {
+    refreshing ??= refreshOnce(isWanted)
       .then(() => '', errorText)
       .then((message) => {
         if (message !== '' && message !== lastError) options.log('warn', 'apps.not-read', { message })
         lastError = message
-        looking = null
+        refreshing = null
       })
-    return looking
+    return refreshing
   }
 
-  const lookBriefly = (): Promise<unknown> =>
-    Promise.race([look(true), sleep(LIST_WAIT_MS, null, { ref: false })])
+  const refreshBriefly = (): Promise<unknown> =>
+    Promise.race([refresh(true), sleep(LIST_WAIT_MS, null, { ref: false })])
 
-  /** A busy server is not ready for moments, in which its API mostly answers. */
+  /** Readiness is not required, because a busy server is briefly not ready while its API usually still responds. */
   const isServer = (): boolean => status().self.role === 'server'
 
   const reportHere = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
@@ -201,20 +201,20 @@ export function startApps(options: AppsOptions): Apps {
     readBack.follow(manifests())
     readBack.applyAgain(app)
     known = ownStates()
-    void look(true)
+    void refresh(true)
   }
 
   return {
     async list(withObjects, checked) {
-      await lookBriefly()
+      await refreshBriefly()
       const apps: AppReport[] = []
       for (const app of states()) apps.push(await reportHere(app, withObjects, checked))
       const lacksObjects = withObjects && apps.some(({ objects }) => objects === null)
       const lacksCheck = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
       if (!lacksObjects && !lacksCheck) return apps
-      const told = (await askServers(withObjects, checked)) ?? []
+      const remote = (await askServers(withObjects, checked)) ?? []
       return apps.map((app) => {
-        const theirs = told.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+        const theirs = remote.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
         return {
           ...app,
           objects: app.objects ?? theirs?.objects ?? null,
@@ -225,7 +225,7 @@ export function startApps(options: AppsOptions): Apps {
     peerCalls: [
       handleCall(LIST_CALL, async function* ({ objects: withObjects, checked }): AsyncGenerator<AppsItem> {
         if (!withObjects && !runsControlPlane(options)) throw noApiHere()
-        if (runsControlPlane(options)) await lookBriefly()
+        if (runsControlPlane(options)) await refreshBriefly()
         readBack.follow(manifests())
         for (const app of states()) {
           const { objects, strays = [] } = await reportHere(app, withObjects, checked)
@@ -243,14 +243,14 @@ export function startApps(options: AppsOptions): Apps {
     async applyAgain({ name, sha256 }) {
       if (!isServer()) return false
       applyAgainHere({ name, sha256 })
-      // Every k3s server applies its own files, but of k0s' controllers only one, which k0s chooses.
+      // Every k3s server applies its own files. In k0s only the elected controller does, so notify all servers.
       const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
       await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true
     },
     hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
     problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
-    stop: pollEvery(POLL_MS, () => void look(false)),
+    stop: pollEvery(POLL_MS, () => void refresh(false)),
   }
 }
 

@@ -1,4 +1,4 @@
-/** Finds a manifest's objects in Kubernetes, and asks by a dry run whether it would take them. */
+/** Looks up a manifest's objects in Kubernetes, and checks with a dry run whether the API server would accept them. */
 
 import * as z from 'zod'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
@@ -23,16 +23,16 @@ export type StoredObject = z.infer<typeof storedSchema>
 
 type ObjectName = Omit<WantedObject, 'value'>
 
-/** Kubernetes copies a Service's labels to these. */
+/** Kubernetes copies a Service's labels to objects of these kinds. */
 const COPIES = ['Endpoints', 'EndpointSlice']
 
-/** Lives for one look, because the kinds that Kubernetes serves change. */
+/** Reads objects of any kind. It caches API discovery, so create a new instance for each check. */
 export class ClusterObjects {
   readonly #api: Requests
   readonly #defaultNamespace: string | null
   readonly #resources = new Map<string, Promise<readonly Resource[]>>()
 
-  /** @param defaultNamespace for objects that name none; null if the applier has no default */
+  /** @param defaultNamespace the namespace for objects that specify none, or null if the applier has no default */
   constructor(api: Requests, defaultNamespace: string | null) {
     this.#api = api
     this.#defaultNamespace = defaultNamespace
@@ -44,19 +44,19 @@ export class ClusterObjects {
 
   async stored(object: ObjectName): Promise<StoredObject | null> {
     const place = await this.#placeOf(object)
-    return 'fault' in place ? null : await readObject(this.#api, place.object, storedSchema)
+    return 'error' in place ? null : await readObject(this.#api, place.object, storedSchema)
   }
 
   /**
-   * Returns null if Kubernetes would take the object.
-   * @param last the object as it was applied before: fields that are gone since then are removed
+   * Returns the error of a dry run, or null if Kubernetes would accept the object.
+   * @param last the previously applied object, which shows the fields to remove
    */
   async refusalOf(object: WantedObject, last: unknown = null): Promise<string | null> {
     const about = objectText(object)
     const place = await this.#placeOf(object)
-    if ('fault' in place) return `${about}: ${place.fault}`
+    if ('error' in place) return `${about}: ${place.error}`
     const isNew = (await this.stored(object)) === null
-    // A dry run ends before the check that makes this refusal.
+    // A real create fails if resourceVersion is set, but a dry run skips that check.
     if (isNew && (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== '')
       return `${about}: resourceVersion should not be set on objects to be created`
     try {
@@ -65,7 +65,7 @@ export class ClusterObjects {
       return null
     } catch (error) {
       if (!(error instanceof KubernetesApiError) || error.status === null) throw error
-      // With 409 the applier has just been faster.
+      // A conflict on create means that the applier has just created the object.
       return error.status === 409 && isNew ? null : `${about}: ${error.message}`
     }
   }
@@ -74,7 +74,7 @@ export class ClusterObjects {
   async anyLabelled(label: string): Promise<string | null> {
     const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
-      // A group of another program, such as the metrics server, may be down.
+      // An aggregated API, such as the metrics server, may be down.
       const resources = await this.#resourcesOf(apiVersion).catch(() => [])
       for (const { name, kind, verbs } of resources) {
         if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
@@ -93,12 +93,12 @@ export class ClusterObjects {
     kind,
     namespace,
     name,
-  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | { readonly fault: string }> {
+  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | { readonly error: string }> {
     const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
-    if (resource === undefined) return { fault: `no matches for kind "${kind}" in version "${apiVersion}"` }
+    if (resource === undefined) return { error: `no matches for kind "${kind}" in version "${apiVersion}"` }
     const inside = namespace ?? this.#defaultNamespace
-    if (resource.namespaced && inside === null) return { fault: 'it names no namespace, and k0s needs one' }
-    if (/^\.{0,2}$/.test(name)) return { fault: 'it has no name' }
+    if (resource.namespaced && inside === null) return { error: 'it names no namespace, and k0s needs one' }
+    if (/^\.{0,2}$/.test(name)) return { error: 'it has no name' }
     const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(inside ?? '')}` : ''
     const list = `${pathOf(apiVersion)}${scope}/${resource.name}`
     return { list, object: `${list}/${encodeURIComponent(name)}` }

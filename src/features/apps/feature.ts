@@ -33,7 +33,6 @@ export function appsFeature(context: FeatureContext): Feature {
   const images = new AppImages({
     ...context,
     architecture: platformArchitecture(),
-    plan: driver.plan,
     containerd(stopped) {
       const kind = context.settings().distribution
       if (!isKubernetes(kind)) return null

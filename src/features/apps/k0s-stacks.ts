@@ -1,30 +1,30 @@
 /**
- * What k0s did with a manifest (its pkg/applier). It keeps no record but an annotation on each object, makes no
- * events, and gives up after ten tries. So muster asks Kubernetes for the reason, and has k0s try again.
+ * Checks whether k0s has applied a manifest (its pkg/applier). k0s only annotates each object, emits no events, and
+ * stops after ten attempts. So muster finds the error with a dry run, and makes k0s retry.
  */
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
-import { DRY_RUNS_MAX, type Look } from './applier.ts'
+import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
 export const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
-/** k0s begins a second after a change, and waits up to five for each new kind. */
-const PATIENCE_MS = 8_000
+/** How long k0s may make no progress. It starts 1 s after a change, and waits up to 5 s for each new kind. */
+const STALL_MS = 8_000
 
-export async function readStack(look: Look): Promise<Verdict> {
-  const { objects, fault } = await look.content()
+export async function readStack(check: ManifestCheck): Promise<Verdict> {
+  const { objects, fault } = await check.content()
   if (fault !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
-  const cluster = new ClusterObjects(look.api, null)
+  const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
-    const left = await cluster.anyLabelled(`${STACK}=${look.owner}`)
+    const left = await cluster.anyLabelled(`${STACK}=${check.owner}`)
     if (left === null) return { kind: 'applied' }
-    if (look.stalledMs(left) >= PATIENCE_MS) await look.touch()
+    if (check.stalledMs(left) >= STALL_MS) await check.touch()
     return { kind: 'missing', reason: null }
   }
   const missing: { readonly object: WantedObject; readonly last: unknown }[] = []
-  // If the text has an object twice, the last one counts.
+  // If the manifest lists an object twice, the last definition wins.
   const distinct = new Map(
     objects.map((each) => [[each.group, each.kind, each.namespace, each.name].join(), each]),
   )
@@ -33,11 +33,11 @@ export async function readStack(look: Look): Promise<Verdict> {
     if (!isSame(withoutNamespace(last), withoutNamespace(object.value))) missing.push({ object, last })
   }
   if (missing.length === 0) return { kind: 'applied' }
-  if (look.stalledMs(String(missing.length)) < PATIENCE_MS) return { kind: 'missing', reason: null }
+  if (check.stalledMs(String(missing.length)) < STALL_MS) return { kind: 'missing', reason: null }
   const refusals = []
   for (const { object, last } of missing.slice(0, DRY_RUNS_MAX))
     refusals.push(await cluster.refusalOf(object, last))
-  if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await look.touch()
+  if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await check.touch()
   return { kind: 'missing', reason: refusals.find((refusal) => refusal !== null) ?? null }
 }
 
@@ -52,13 +52,13 @@ function lastApplied(stored: StoredObject | null): unknown {
   }
 }
 
-/** k0s drops the namespace of an object whose kind has none. */
+/** Clears the namespace for a comparison, because k0s drops it from cluster-scoped objects. */
 const withoutNamespace = (object: unknown): unknown =>
   isMap(object) && isMap(object.metadata)
     ? { ...object, metadata: { ...object.metadata, namespace: null } }
     : object
 
-/** Go reads YAML 1.1, in which 0644 is octal, 1_000 is a number, and the key `on` is `true`. */
+/** Compares values, allowing for Go's YAML 1.1: 0644 is octal, 1_000 is a number, and the key `on` is `true`. */
 function isSame(applied: unknown, wanted: unknown): boolean {
   if (Array.isArray(wanted))
     return (

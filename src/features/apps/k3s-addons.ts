@@ -1,19 +1,19 @@
 /**
- * What k3s did with a manifest (its pkg/deploy/controller.go). The Addon has the checksum of the last text that
- * was applied whole, and events say why a later one was not.
+ * Checks whether k3s has applied a manifest (its pkg/deploy/controller.go). The Addon has the checksum of the last
+ * version that was applied completely, and events explain why a later version failed.
  */
 
 import * as z from 'zod'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { eventSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
-import { DRY_RUNS_MAX, type Look } from './applier.ts'
+import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { REPLACED, type Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
-/** k3s looks at its files every 15 s. After some minutes of failures it makes only one event in five minutes. */
-const EVENT_PATIENCE_MS = 40_000
+/** How long to wait for an event. k3s scans its files every 15 s, but throttles repeated events to one in 5 minutes. */
+const EVENT_WAIT_MS = 40_000
 
 const addonSchema = z.object({
   metadata: metadataSchema.omit({ name: true }),
@@ -21,19 +21,19 @@ const addonSchema = z.object({
 })
 type Addon = z.infer<typeof addonSchema>
 
-export async function readAddon(look: Look): Promise<Verdict> {
-  const addon = await readObject(look.api, `${ADDONS}/${look.owner}`, addonSchema)
-  if (addon?.spec.checksum === look.sha256) return { kind: 'applied' }
-  const isSilent = look.stalledMs('') >= EVENT_PATIENCE_MS
-  const reason = (await lastFailure(look)) ?? (isSilent ? await dryRun(look) : null)
-  if (reason !== null && addon !== null) await noteHalfApplied(look, addon)
-  // k3s passes over a file that it has applied once, even if somebody has deleted the Addon since.
-  if (reason === null && isSilent && look.isLeader) await look.touch()
+export async function readAddon(check: ManifestCheck): Promise<Verdict> {
+  const addon = await readObject(check.api, `${ADDONS}/${check.owner}`, addonSchema)
+  if (addon?.spec.checksum === check.sha256) return { kind: 'applied' }
+  const isStalled = check.stalledMs('') >= EVENT_WAIT_MS
+  const reason = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
+  if (reason !== null && addon !== null) await noteHalfApplied(check, addon)
+  // k3s skips an unmodified file that it has applied once, even if the Addon has since been deleted.
+  if (reason === null && isStalled && check.isLeader) await check.touch()
   return { kind: 'missing', reason }
 }
 
-/** Events do not say which text they are about: only this server's, from after the file was written, count. */
-async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<string | null> {
+/** Returns k3s' latest error. Events name no version, so only this server's events newer than the file count. */
+async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<string | null> {
   const fieldSelector = `involvedObject.kind=Addon,involvedObject.name=${owner}`
   const path = '/api/v1/namespaces/kube-system/events'
   const fresh = (await listObjects(api, path, eventSchema, { fieldSelector }))
@@ -42,7 +42,7 @@ async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<strin
     .filter(({ at }) => at > writtenAt)
     .sort((a, b) => b.at - a.at)
   const failure = fresh.find(({ reason }) => reason.endsWith('ManifestFailed'))
-  // A try that fails now may have begun with the former text.
+  // A failure counts only if an attempt started after the write. Otherwise it may concern the previous version.
   const hasBegun = fresh.some(({ reason }) => reason === 'ApplyingManifest')
   if (failure === undefined || (failure.reason === 'ApplyManifestFailed' && !hasBegun)) return null
   const success = fresh.find(({ reason }) => reason === 'AppliedManifest')
@@ -57,7 +57,7 @@ async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<strin
     )
 }
 
-async function dryRun({ api, content }: Look): Promise<string | null> {
+async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
   const { objects, fault } = await content()
   if (fault !== null) return 'k3s cannot read it'
   const cluster = new ClusterObjects(api, 'default')
@@ -71,12 +71,15 @@ async function dryRun({ api, content }: Look): Promise<string | null> {
 }
 
 /**
- * k3s writes what it can of a refused text, but leaves the Addon as it was. So it would pass over the former
- * text if that came back, and would never delete objects of the kinds that only the refused text has.
+ * Records a partially applied manifest in its Addon. k3s creates what it can of a rejected manifest, but leaves the
+ * Addon unchanged. It would then skip a rollback to the previous version, and never prune the newly added kinds.
  *
- * It also fails for ever on a former kind whose CustomResourceDefinition is gone, so such kinds are dropped.
+ * Kinds whose CustomResourceDefinition is gone are dropped, because k3s would fail on them forever.
  */
-async function noteHalfApplied({ api, owner, content }: Look, { metadata, spec }: Addon): Promise<void> {
+async function noteHalfApplied(
+  { api, owner, content }: ManifestCheck,
+  { metadata, spec }: Addon,
+): Promise<void> {
   const known = metadata.annotations[KINDS]?.split(';').filter((kind) => kind !== '') ?? []
   const kinds = (await content()).objects
     .filter(({ apiVersion }) => /^([a-z0-9.-]+\/)?[a-z0-9]+$/.test(apiVersion))
@@ -85,7 +88,7 @@ async function noteHalfApplied({ api, owner, content }: Look, { metadata, spec }
   const kept = new Set(kinds)
   for (const former of known.filter((kind) => !kept.has(kind))) {
     const [apiVersion = '', kind = ''] = former.replace(/^\//, '').split(', Kind=')
-    // A group that only does not answer still has its objects.
+    // Keep the kind if discovery fails, because an unavailable API group still has its objects.
     if (await cluster.serves(apiVersion, kind).catch(() => true)) kept.add(former)
   }
   if (spec.checksum === '' && kept.size === known.length && known.every((kind) => kept.has(kind))) return
@@ -96,7 +99,7 @@ async function noteHalfApplied({ api, owner, content }: Look, { metadata, spec }
   })
 }
 
-/** An Addon outlives its file, and k3s would not apply the same text again. Its objects stay. */
+/** Clears the Addon's checksum, so that k3s applies the same manifest again. The objects are not affected. */
 export async function forgetAddon(api: Requests, owner: string, sha256: string): Promise<void> {
   const addon = await readObject(api, `${ADDONS}/${owner}`, addonSchema)
   if (addon?.spec.checksum !== sha256) return
@@ -104,7 +107,7 @@ export async function forgetAddon(api: Requests, owner: string, sha256: string):
   await api.request('PATCH', `${ADDONS}/${owner}`, { metadata: { resourceVersion }, spec: { checksum: '' } })
 }
 
-/** An Addon names the kinds of its objects, and none once `muster app remove` has deleted them. */
+/** Whether the Addon lists any kinds. The list is empty after `muster app remove` has deleted the objects. */
 export async function addonHasObjects(api: Requests, owner: string): Promise<boolean> {
   const addon = await readObject(api, `${ADDONS}/${owner}`, addonSchema)
   return (addon?.metadata.annotations[KINDS] ?? '') !== ''

@@ -1,8 +1,8 @@
-/** The objects of a manifest, as the read-back needs them. */
+/** Parses a manifest into the objects that are compared with Kubernetes. */
 import * as z from 'zod'
 import { type AppObject, groupOf } from './app-report.ts'
 
-/** Yields each object of the text, and returns why the text is no manifest, or null. */
+/** Yields each object of a manifest, and then returns the parse error, or null if there is none. */
 export type ReadObjects = (bytes: Uint8Array) => AsyncGenerator<unknown, string | null, undefined>
 
 export interface WantedObject extends AppObject {
@@ -11,7 +11,7 @@ export interface WantedObject extends AppObject {
 }
 
 export interface ManifestContent {
-  /** Empty if there is a fault. */
+  /** Empty if the manifest cannot be parsed. `fault` then has the error. */
   readonly objects: readonly WantedObject[]
   readonly fault: string | null
 }

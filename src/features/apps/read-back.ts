@@ -1,7 +1,8 @@
-/** A server reads back from its own Kubernetes API what became of each manifest in the plan. */
+/** Checks through this server's Kubernetes API whether each manifest in the plan has been applied. */
 
 import { lutimes, readFile, stat } from 'node:fs/promises'
 import type { KubernetesKind } from '../../core/base/settings.ts'
+import type { Clock } from '../../host/base/clock.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
@@ -19,12 +20,11 @@ export interface PlannedManifest {
 
 export interface ReadBackOptions {
   readonly readObjects: ReadObjects
-  /** The path of a text in this machine's store. */
+  /** Returns the path of a manifest in this machine's content store. */
   find(sha256: string): Promise<string | null>
-  /** Where the program finds the manifest, and what it calls the owner of its objects. */
+  /** Returns the path at which k3s or k0s reads the manifest, and the name of its Addon or stack. */
   placeOf(kind: KubernetesKind, name: string): { readonly path: string; readonly owner: string }
-  /** Monotonic milliseconds. */
-  now(): number
+  readonly clock: Clock
 }
 
 export interface ReadingServer {
@@ -35,27 +35,27 @@ export interface ReadingServer {
 }
 
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
-/** A person may be waiting for the first two. */
-const LOOK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
-/** After this long nobody is waiting any more, and each look at a large manifest is many requests. */
+/** The check interval by state. A user may be waiting for a pending or refused manifest. */
+const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
+/** Checks slow down after this time, because checking a large manifest takes many requests. */
 const SLOW_AFTER_MS = 2 * 60_000
-const SLOW_LOOK_MS = 15_000
-/** Long enough for the images of a webhook on the first day. */
+const SLOW_CHECK_MS = 15_000
+/** A pending manifest counts as refused after this time, which is enough to pull an admission webhook's images. */
 const PENDING_MAX_MS = 10 * 60_000
-/** k0s' ten tries take about this long. */
+/** The minimum interval between forced retries. k0s' own ten attempts take about this long. */
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
   verdict: Pick<AppState, 'state' | 'reason'>
   dueAt: number
-  /** Since when the file is in place and not applied. */
+  /** The time since which the file has been in the manifest directory without being applied. */
   missingSince: number | null
   stalled: { readonly stage: string; readonly since: number } | null
   touchedAt: number
-  /** Dropped once the manifest is applied: parsed, it takes several times its size. */
+  /** The parsed manifest. It is released once applied, because it takes several times the file's size in memory. */
   content: Promise<ManifestContent> | null
   objects: readonly KnownObject[] | null
-  /** A person wants the same text applied again, and the applier has not been told yet. */
+  /** True if a user asked to reapply the manifest, and the applier has not been triggered yet. */
   isWantedAgain: boolean
 }
 
@@ -63,14 +63,14 @@ export class ReadBack {
   readonly #options: ReadBackOptions
   readonly #checksums = new ChecksumCache()
   #tracked: readonly Tracked[] = []
-  /** They have left the plan since the last look. */
+  /** The manifests that were removed from the plan since the last check. */
   #gone: readonly PlannedManifest[] = []
 
   constructor(options: ReadBackOptions) {
     this.#options = options
   }
 
-  /** Returns whether a look is due. */
+  /** Updates the tracked manifests from the plan. Returns whether a check is due. */
   follow(manifests: readonly PlannedManifest[]): boolean {
     const isGone = ({ name }: PlannedManifest): boolean => !manifests.some((each) => each.name === name)
     this.#gone = [
@@ -92,14 +92,16 @@ export class ReadBack {
           isWantedAgain: false,
         },
     )
-    return this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.now())
+    return (
+      this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.clock.monotonic())
+    )
   }
 
   states(): AppState[] {
     return this.#tracked.map(({ name, sha256, verdict }) => ({ name, sha256, ...verdict }))
   }
 
-  /** Returns null if this machine lacks the text, or cannot read it. */
+  /** Returns an app's objects, or null if this machine lacks the manifest or cannot parse it. */
   async objectsOf(name: string): Promise<readonly AppObject[] | null> {
     return (await this.#knownObjects(name))?.map(({ object }) => object) ?? null
   }
@@ -109,7 +111,7 @@ export class ReadBack {
     return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, known)
   }
 
-  /** The app is pending until that is done. One that is refused is tried again anyway. */
+  /** Marks an app as pending until it is reapplied. A refused app is left alone, because it is retried anyway. */
   applyAgain({ name, sha256 }: PlannedManifest): void {
     const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
     if (app === undefined || app.verdict.state === 'refused') return
@@ -128,9 +130,9 @@ export class ReadBack {
     return app.objects
   }
 
-  /** A verdict stands while Kubernetes does not answer. @throws the first such error, after all looks */
-  async look(server: ReadingServer): Promise<void> {
-    const { now, placeOf } = this.#options
+  /** Checks all due manifests, and then throws the first API error. A failed check keeps the previous state. */
+  async check(server: ReadingServer): Promise<void> {
+    const { clock, placeOf } = this.#options
     const errors: unknown[] = []
     const failed = (error: unknown): void => void errors.push(error)
     const gone = this.#gone
@@ -138,22 +140,22 @@ export class ReadBack {
     if (server.kind === 'k3s')
       for (const { name, sha256 } of gone)
         await forgetAddon(server.api, placeOf('k3s', name).owner, sha256).catch(failed)
-    for (const app of this.#tracked.filter(({ dueAt }) => dueAt <= now())) {
-      await this.#lookAt(app, server).catch(failed)
-      const isSlow = now() - (app.missingSince ?? now()) >= SLOW_AFTER_MS
-      app.dueAt = now() + (isSlow ? SLOW_LOOK_MS : LOOK_MS[app.verdict.state])
+    for (const app of this.#tracked.filter(({ dueAt }) => dueAt <= clock.monotonic())) {
+      await this.#checkApp(app, server).catch(failed)
+      const isSlow = clock.monotonic() - (app.missingSince ?? clock.monotonic()) >= SLOW_AFTER_MS
+      app.dueAt = clock.monotonic() + (isSlow ? SLOW_CHECK_MS : CHECK_MS[app.verdict.state])
     }
     if (errors.length > 0) throw errors[0]
   }
 
-  async #lookAt(app: Tracked, { kind, ...server }: ReadingServer): Promise<void> {
-    const { now, placeOf } = this.#options
-    // With k0s each look is a request for every object.
+  async #checkApp(app: Tracked, { kind, ...server }: ReadingServer): Promise<void> {
+    const { clock, placeOf } = this.#options
+    // Applied manifests are not rechecked on k0s, because that takes one request per object.
     if (kind === 'k0s' && app.verdict.state === 'applied') return
     const { path, owner } = placeOf(kind, app.name)
     const { sha256 } = app
     const isInPlace = async (): Promise<boolean> => (await this.#checksums.sha256(path)) === sha256
-    // The file in the program's folder may be withdrawn at any moment. The one in the store never changes.
+    // Read the immutable copy in the store, because the file in the manifest directory can vanish at any time.
     const stored = (await isInPlace()) ? await this.#options.find(sha256) : null
     if (stored === null) {
       app.missingSince = app.stalled = null
@@ -167,9 +169,9 @@ export class ReadBack {
       })
     }
     const touch = async (): Promise<void> => {
-      if (now() - app.touchedAt < TOUCH_MS || !(await isInPlace())) return
-      app.touchedAt = now()
-      await lutimes(path, new Date(), new Date())
+      if (clock.monotonic() - app.touchedAt < TOUCH_MS || !(await isInPlace())) return
+      app.touchedAt = clock.monotonic()
+      await lutimes(path, new Date(clock.now()), new Date(clock.now()))
     }
     if (app.isWantedAgain) {
       if (kind === 'k3s') await forgetAddon(server.api, owner, sha256)
@@ -183,20 +185,20 @@ export class ReadBack {
       content,
       writtenAt: (await stat(path)).mtimeMs,
       stalledMs: (stage) => {
-        if (app.stalled?.stage !== stage) app.stalled = { stage, since: now() }
-        return now() - app.stalled.since
+        if (app.stalled?.stage !== stage) app.stalled = { stage, since: clock.monotonic() }
+        return clock.monotonic() - app.stalled.since
       },
       touch,
     })
-    // The wish came during this look, which therefore saw the time before it.
+    // A reapply was requested during this check, so the result is stale.
     if (app.isWantedAgain) return
     if (found.kind === 'applied') {
       app.verdict = { state: 'applied', reason: null }
       app.missingSince = app.stalled = app.content = null
       return
     }
-    app.missingSince ??= now()
-    const isOverdue = now() - app.missingSince >= PENDING_MAX_MS
+    app.missingSince ??= clock.monotonic()
+    const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
     if (found.reason !== null) {
       const text = await content()
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'

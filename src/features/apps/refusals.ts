@@ -1,60 +1,60 @@
-/** Kubernetes' refusals of a manifest: which of them pass, and how they are shown to anybody. */
+/** Classifies the errors of applying a manifest as transient or permanent, and removes secrets from their text. */
 import { printableText, REDACTED, redactSecrets } from '../../core/base/redact.ts'
 import { REASON_MAX } from './app-report.ts'
 import { isMap, type ManifestContent, type WantedObject } from './manifest-content.ts'
 
-/** What an applier was seen to have done with the present text. */
+/** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
   | { readonly kind: 'applied' }
-  /** The reason is in Kubernetes' words, so it may quote the text. Null: none is known yet. */
+  /** The reason is Kubernetes' raw error, which may quote the manifest. It is null if no error is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }
 
-/** k3s deletes such an object, reports that as an error, and creates it in its next round. */
+/** To change an immutable field, k3s deletes the object, reports an error, and recreates it in its next pass. */
 export const REPLACED = 'cannot be changed in place, so k3s deletes it and creates it anew'
 
-const FOR_NOW =
+const TRANSIENT =
   /failed calling webhook|conversion webhook|is being terminated|object is being deleted|the object has been modified|unable to handle the request|etcdserver:|connection refused|deadline exceeded|serviceaccount "[^"]*" not found/
 const NO_KIND = /could not find the requested resource|no matches for kind/
 
-/** Whether a later try may succeed as it is: the manifest brings what is missing, or something is starting. */
+/** Whether a retry may succeed, because the manifest itself creates what is missing or a component is starting. */
 export function mayPass(reason: string, { objects }: ManifestContent): boolean {
   if (/ is invalid: |cannot be handled as/.test(reason)) return false
   const has = (kind: string, name?: string): boolean =>
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
-  // Only a former text had that kind, and muster has k3s forget it.
+  // A missing kind that only an earlier version used is transient, because muster removes it from the Addon.
   const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
   const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
   if (gone.length > 0 && !gone.some(isWanted)) return true
   if (NO_KIND.test(reason)) return has('CustomResourceDefinition') || has('HelmChart')
-  return FOR_NOW.test(reason) || reason.includes(REPLACED)
+  return TRANSIENT.test(reason) || reason.includes(REPLACED)
 }
 
-/** Kubernetes quotes values, and at times whole objects or patches. The status is open to everybody. */
+/** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
 export function shownReason(reason: string, { objects, fault }: ManifestContent): string {
-  const struck = secretValues(objects).reduce(
-    // A short value would also be found inside ordinary words.
+  const redacted = secretValues(objects).reduce(
+    // Redact a short value only in quotes, because it would also match inside ordinary words.
     (text, value) =>
       value.length < 4 ? text.replaceAll(`"${value}"`, REDACTED) : text.replaceAll(value, REDACTED),
     reason,
   )
-  const flat = printableText(struck)
+  const flat = printableText(redacted)
     .replace(/\{(?:.*\}|.*$)/, '{…}')
-    // The word after `Secret:` or `default/db-password:` would be taken for a secret, and struck out.
+    // Remove colons such as in `Secret:` or `default/db-password:`, or the redactor would hide the next word.
     .replace(/\w+ in version "[^"]*" cannot be handled as a \w+: /g, '')
     .replace(/(?<=^|, )([A-Z]\w+ [\w./-]+): /g, (about, object) =>
       redactSecrets(`${about}x`).endsWith('x') ? about : `${object}, `,
     )
-  // A long answer is cut, perhaps in the middle of a value.
+  // Drop an unclosed quote, because a truncated error may end in the middle of a secret value.
   const whole = flat.split('"').length % 2 === 0 ? `${flat.slice(0, flat.lastIndexOf('"'))}…` : flat
-  // Nobody knows which parts of an unreadable text are secret.
+  // The secrets of an unparsable manifest are unknown, so drop everything from the first quote.
   const shown = fault === null ? whole : `${fault} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
   return redactSecrets(shown).slice(0, REASON_MAX)
 }
 
-/** As written, decoded, line by line, and as Go quotes them. The longest come first. */
+/** Returns the values of all Secrets, longest first: plain, base64-encoded, split into lines, and quoted as by Go. */
 function secretValues(objects: readonly WantedObject[]): string[] {
   const valuesOf = (map: unknown): string[] => (isMap(map) ? Object.values(map).map(String) : [])
   const values = objects

@@ -1,4 +1,4 @@
-/** Checks the objects of an applied app. Neither k3s nor k0s looks at them again while the text stays the same. */
+/** Finds objects of an applied app that were deleted or taken over. k3s and k0s never recheck an unchanged manifest. */
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { AppObject, Stray } from './app-report.ts'
@@ -10,7 +10,7 @@ import type { WantedObject } from './manifest-content.ts'
 export interface KnownObject {
   readonly object: AppObject
   readonly apiVersion: string
-  /** Kubernetes itself deletes such a Job when it is done. */
+  /** True for a Job with `ttlSecondsAfterFinished`, which Kubernetes deletes by itself. */
   readonly isTransient: boolean
 }
 

@@ -6,13 +6,13 @@ import { IMAGE_MS, post } from '../../host/api/route.ts'
 import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from './manifest.ts'
 
 export const BUNDLE_ROUTES = {
-  /** Stores a bundle for all machines. */
+  /** Loads a bundle into the content store, from which all machines can fetch its files. */
   loadBundle: post('/v1/bundles', 'machine', {
     request: pathSchema,
     answer: bundleAnswerSchema,
     timeoutMs: IMAGE_MS,
   }),
-  /** Gets a file of some machine's bundle. */
+  /** Fetches a file from a bundle that was loaded on any machine. */
   bundleFile: post('/v1/bundles/file', 'machine', {
     request: fileWantedSchema,
     answer: bundleFileAnswerSchema,

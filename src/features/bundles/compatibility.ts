@@ -1,14 +1,15 @@
+/** Checks whether a bundle suits this machine and its cluster. */
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { EtcdArchives } from '../../host/distribution/etcd/release.ts'
 import type { BundledFile, BundleManifest } from './manifest.ts'
 
 export interface BundleTarget {
-  /** From the plan, else from the configuration. */
+  /** The plan's settings, or the configured settings before there is a plan. */
   readonly settings: ClusterSettings
   readonly etcd: EtcdArchives
   readonly isFounded: boolean
-  /** In Go's words; null: there is no Kubernetes for it. */
+  /** This machine's GOARCH name, or null if Kubernetes is not available for its CPU. */
   readonly arch: string | null
 }
 
@@ -18,7 +19,8 @@ export interface Incompatibility {
 }
 
 /**
- * A founded cluster may get files for later. Others would wait for ever for what their configuration names.
+ * Returns why a bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the configured
+ * files, or the machines would wait for them forever. Afterwards it may bring files for a later upgrade.
  */
 export function findIncompatibility(
   manifest: BundleManifest,

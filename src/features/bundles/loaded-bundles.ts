@@ -1,6 +1,6 @@
 /**
- * Bundles loaded on this machine: their files go to all machines through the content store. The last two
- * stay, as a file may be wanted only next month.
+ * Loads bundles into the content store, which shares their files with all machines. The last two bundles are retained,
+ * because a file may be needed long after it was loaded.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,12 +40,12 @@ export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
 }
 
 export interface Bundles {
-  /** Takes minutes. */
+  /** Verifies a bundle and stores its files, which can take minutes. */
   load(path: string, signal: AbortSignal): Promise<BundleAnswer>
-  /** From a bundle that any machine loaded. */
+  /** Fetches a file from a bundle that was loaded on any machine. */
   get(wanted: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer>
   system(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
-  /** The binaries in the bundles on this machine, the newest first. */
+  /** Lists the k3s binaries in this machine's bundles, newest first. */
   k3s(): (Pick<BundledFile, 'arch' | 'sha256'> & { readonly version: string })[]
 }
 
@@ -54,9 +54,9 @@ export function startBundles(options: BundlesOptions): Bundles {
   const memory = join(stateDirectory, 'bundles.json')
   let kept = readKept(memory)
   const loads = new SerialQueue()
-  /** A person may copy them until the daemon stops. */
+  /** The files that `get` has fetched. They are retained until the daemon stops, so that the user can copy them. */
   const got = new Set<string>()
-  /** Its files must stay until all of them are here. */
+  /** The bundle that is being loaded. Its files must not be garbage-collected in the meantime. */
   let arriving: BundleManifest | null = null
   const keep = async (bundles: readonly BundleManifest[]): Promise<void> => {
     const files = [...bundles, ...(arriving === null ? [] : [arriving])]
@@ -89,7 +89,7 @@ export function startBundles(options: BundlesOptions): Bundles {
     for (const { sha256, size } of filesOf(manifest)) if ((await content.find(sha256)) === null) bytes += size
     const next = withNext(manifest)
     const spare = bytesWithout(kept, next)
-    // The oldest bundle goes early only if that makes enough room.
+    // Delete the oldest bundle before loading only if that is necessary, and frees enough space.
     await room(stateDirectory, bytes - spare, path)
     await room(stateDirectory, bytes, path).catch(() => keep(next))
     await room(stateDirectory, bytes, path)
@@ -144,7 +144,7 @@ export function startBundles(options: BundlesOptions): Bundles {
   }
   return {
     get,
-    // Two at a time would count on the same free space.
+    // Loads run one at a time, because concurrent loads would count the same free space.
     load: (path, signal) => loads.run(() => load(path, signal)),
     k3s: () =>
       kept
@@ -171,7 +171,7 @@ const ELSEWHERE =
   'write NAME@sha256:DIGEST, as `muster bundle load` printed it, or ask the machine where the bundle was loaded'
 const FULL = 'free some space on the file system of the state directory, then load the bundle again'
 
-/** Of files that the next bundles do not include. */
+/** Returns the total size of the retained files that the `next` bundles no longer include. */
 function bytesWithout(kept: readonly BundleManifest[], next: readonly BundleManifest[]): number {
   const wanted = new Set(next.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(kept.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))

@@ -1,6 +1,6 @@
 /**
- * Bundles bring files to sites without internet. Each is a plain tar archive, whose first entry, the
- * manifest, has size and checksum of all others.
+ * Defines the format of bundles, which bring files to sites without internet access. A bundle is a plain tar archive
+ * whose first entry, the manifest, lists the size and checksum of all other entries.
  *
  *     muster-bundle.json
  *     program/k3s-amd64
@@ -13,16 +13,16 @@ import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const MANIFEST = 'muster-bundle.json'
-/** Three programs, 16 image archives, 32 manifests, and some operating systems. */
+/** The limit allows for three binaries, 16 image archives, 32 manifests and several OS images. */
 export const FILES_MAX = 96
-/** A tarball and a Debian package for each architecture. */
+/** The limit allows for a tarball and a Debian package for each architecture. */
 const PACKAGES_MAX = 8
 
 const common = {
   name: z.string().min(1).max(200),
-  /** In Go's words; null: all, or unknown. */
+  /** The GOARCH name, or null if the file suits all architectures or its architecture is unknown. */
   arch: z.string().max(32).nullable(),
-  /** Of a container image. */
+  /** The architectures that a container image includes. */
   architectures: z.array(z.string().min(1).max(32)).max(8).optional(),
   /** The URL without secrets; null for a local file. */
   source: z.string().max(1_024).nullable(),
@@ -32,7 +32,7 @@ const common = {
 
 const fileSchema = z.object({
   path: z.string().regex(/^(?:program|images|manifest|os)\/[A-Za-z0-9][A-Za-z0-9._+-]{0,199}$/),
-  /** `container`: an archive to make an operating system from. */
+  /** `container` is an OCI archive from which an OS image is built. */
   what: z.enum(['program', 'images', 'manifest', 'os', 'container']),
   ...common,
 })
@@ -50,7 +50,7 @@ export const manifestSchema = z.object({
   network: z.string().max(200),
   distribution: z.object({ kind: z.string().max(32), version: z.string().max(64).nullable() }),
   files: z.array(fileSchema).max(FILES_MAX),
-  /** For machines that do not run muster yet. */
+  /** The muster packages, for machines on which muster is not installed yet. */
   muster: z.array(packageSchema).max(PACKAGES_MAX).optional(),
 })
 export type BundleManifest = Readonly<z.infer<typeof manifestSchema>>
@@ -65,7 +65,7 @@ export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
 
 export const fileWantedSchema = z.strictObject({
   name: z.string().min(1).max(200),
-  /** Null: as in the last bundle here. */
+  /** If null, the checksum comes from the newest bundle on this machine that has a file of this name. */
   sha256: z
     .string()
     .regex(/^[0-9a-f]{64}$/)

@@ -8,11 +8,11 @@ import { ContentError, checksumMismatch } from '../../host/downloads/errors.ts'
 import { type BundledFile, type BundleManifest, filesOf, MANIFEST, manifestSchema } from './manifest.ts'
 
 export interface BundleReader {
-  /** Called first. */
+  /** Called with the manifest, before any file is read. */
   begin(manifest: BundleManifest): void | Promise<void>
   /**
-   * @param pieces each is valid only until the next one
-   * @returns the actual SHA-256; the expected one if the file was here already and stayed unread
+   * Stores a file, and returns its actual SHA-256, or the expected one if the file was already stored.
+   * @param pieces each chunk is valid only until the next chunk is read
    */
   take(file: BundledFile, pieces: AsyncIterable<Uint8Array>): Promise<string>
 }
@@ -29,14 +29,14 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
       if (name !== MANIFEST) throw noBundle(path, `it does not start with ${MANIFEST}`)
       manifest = await manifestOf(path, pieces)
       const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
-      // Fail now, not after minutes.
+      // Detect a truncated bundle now, instead of after minutes of reading.
       if (size < bytes) throw notWhole(path, `it has ${size} bytes, but its files alone need ${bytes}`)
       await reader.begin(manifest)
       continue
     }
     const file = filesOf(manifest).find((each) => each.path === name)
     if (file === undefined || seen.has(name)) continue
-    // The reader has reserved only the announced size.
+    // Disk space was checked only for the size in the manifest.
     if (length !== file.size)
       throw damaged(path, new Error(`${name} has ${length} bytes, but its list says ${file.size}`))
     const found = await reader.take(file, pieces)

@@ -7,7 +7,7 @@ import { boundedText, post } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const FACTORY_RESET_ROUTES = {
-  /** Has the machine erase itself once it is removed with this mark. Without one it only says whether it could. */
+  /** Prepares a machine to erase itself once it is removed with this mark. With a null mark this is a dry run. */
   prepareReset: post('/v1/factory-reset', 'others', {
     request: z.strictObject({ node: boundedText(128), mark: resetMarkSchema.nullable() }),
     answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),

@@ -1,3 +1,4 @@
+/** Defines the error for a machine that cannot do a factory reset. */
 import { HintedError } from '../../core/base/hinted-error.ts'
 
 export class NoResetError extends HintedError<'MUSTER_E_NO_RESET'> {
@@ -8,6 +9,6 @@ export class NoResetError extends HintedError<'MUSTER_E_NO_RESET'> {
   }
 }
 
-/** What works on every system. */
+/** The hint for systems that do not support a factory reset. */
 export const WITHOUT_ERASING =
   '`muster node remove NAME` takes it out, and `muster reset` on the machine then makes it a new one, but deletes nothing'

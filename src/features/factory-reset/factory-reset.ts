@@ -1,10 +1,10 @@
 /**
- * This machine's part in `muster node reset`.
+ * Runs the steps of `muster node reset` on the machine that is erased.
  *
  *     prepared ──the plan says it has left, for this reset──▶ ordered ──reboot──▶ erased, and a new machine
  *
- * Nobody can ask a machine that has left, so the command prepares it first, with a random mark. The removal then has
- * that mark. So no other removal erases anything (rule 8), and a voter is erased only when it is none.
+ * A removed machine cannot be called, so the command first gives it a random mark, and then puts that mark into the
+ * removal. No other removal erases anything (rule 8), and a machine is never erased while it is still a voter.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,15 +23,15 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Shell } from '../../host/os/shell.ts'
 import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.ts'
 import { NoResetError } from './errors.ts'
-import { type ResetWay, resetWayOf } from './methods.ts'
+import { type ResetMethod, resetWayOf } from './methods.ts'
 
-const LOOK_MS = 2_000
-/** After a failure. */
+const POLL_MS = 2_000
+/** The delay before a failed reset is retried. */
 const RETRY_MS = 60_000
 
 const noteSchema = z.object({
   mark: resetMarkSchema,
-  /** The boot in which the erasing was ordered. */
+  /** The ID of the boot in which the erase was scheduled, or null if it is only prepared. */
   orderedIn: z.string().nullable(),
 })
 type Note = z.infer<typeof noteSchema>
@@ -42,23 +42,20 @@ export interface FactoryResetOptions {
   readonly shell: Shell
   readonly bootId: string
   status(): Pick<StatusDocument, 'self' | 'act' | 'turns'>
-  /** Null unless a person has removed this machine for a reset. */
+  /** Returns the mark in this machine's removal, or null unless it was removed for a factory reset. */
   resetMark(): string | null
-  /** As the cloud-config has it. */
+  /** The network token in the cloud-config. */
   readonly configured: Token
-  /** Null before the founding, or if this machine does not know the newest token. */
+  /** Returns null before the cluster has formed, or if this machine does not know the current token. */
   cluster(): { readonly id: string; readonly token: Token } | null
   reboot(): Promise<void>
   readonly log: WriteLog
 }
 
 export interface FactoryReset {
-  /**
-   * @param mark null only asks whether it would work
-   * @throws NoResetError
-   */
-  prepare(mark: string | null): Promise<ResetWay['kind']>
-  /** Does what is due. It runs by itself, too. */
+  /** Stores the mark, or only checks that a reset is possible if the mark is null. Throws NoResetError. */
+  prepare(mark: string | null): Promise<ResetMethod['kind']>
+  /** Runs one reconcile pass. A background loop also calls this. */
   look(): Promise<void>
   problems(): HostProblem[]
   stop(): Promise<void>
@@ -68,7 +65,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   const { root, bootId, log } = options
   const notePath = join(options.stateDirectory, 'factory-reset')
   let note = readNote(notePath)
-  let fault: string | null = null
+  let lastError: string | null = null
   let isRebooting = false
   const queue = new SerialQueue()
   const save = async (next: Note): Promise<void> => {
@@ -80,7 +77,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     return cluster && rejoinText(options.configured, pinToken(cluster.token, cluster.id))
   }
 
-  const way = wayOrNull(options)
+  const way = methodOrNull(options)
   let kept: string | null = null
   const keepCluster = async (): Promise<void> => {
     const text = rejoin()
@@ -90,7 +87,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     kept = text
   }
 
-  const withdraw = async (erasing: ResetWay): Promise<void> => {
+  const withdraw = async (erasing: ResetMethod): Promise<void> => {
     await erasing.withdraw()
     await removeDurably(join(root, REJOIN_FILE))
   }
@@ -101,14 +98,16 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   const carryOut = async ({ mark, orderedIn }: Note): Promise<void> => {
     if (isRebooting || !isDue()) return
     if (orderedIn === null && options.resetMark() !== mark)
-      throw new Error('it was away so long that the cluster no longer knows whether it was removed for that')
+      throw new Error(
+        'it was offline so long that the cluster no longer knows whether it was removed for a reset',
+      )
     const erasing = resetWayOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
-      // Ordering it again would reboot for ever.
+      // The erase did not happen at boot. Scheduling it again would cause a reboot loop.
       await withdraw(erasing)
       throw new Error('the machine has booted since, and its data is still there')
     }
-    // A machine that has left may have dropped the cluster's secrets, and the newest token with them.
+    // Fall back to the saved file, because a removed machine may have dropped the current token with its secrets.
     const text = rejoin() ?? textOf(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
@@ -118,7 +117,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     isRebooting = true
   }
 
-  /** A reset of Kairos leaves a file behind, and so does one at the menu that lost power before its order. */
+  /** False until leftover files are deleted. A Kairos reset leaves one, as does an interrupted boot menu reset. */
   let isTidy = note !== null || way === null
   const look = (): Promise<void> =>
     queue.run(async () => {
@@ -127,15 +126,15 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         isTidy = true
         if (note !== null) await carryOut(note)
         if (way?.kind === 'muster') await keepCluster()
-        fault = null
+        lastError = null
       } catch (error) {
-        if (fault !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
-        fault = errorText(error)
+        if (lastError !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
+        lastError = errorText(error)
       }
     })
   const reconcile = async (): Promise<number> => {
     await look()
-    return fault === null ? LOOK_MS : RETRY_MS
+    return lastError === null ? POLL_MS : RETRY_MS
   }
   const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
 
@@ -155,7 +154,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         return kind
       }),
     look,
-    problems: () => (fault !== null && isDue() ? [failed(fault)] : []),
+    problems: () => (lastError !== null && isDue() ? [failed(lastError)] : []),
     async stop() {
       await loop?.stop()
       await queue.idle()
@@ -170,7 +169,7 @@ const failed = (why: string): HostProblem => ({
   hint: 'choose the reset in its boot menu, or install it again with `muster image serve --wipe`',
 })
 
-function wayOrNull(options: FactoryResetOptions): ResetWay | null {
+function methodOrNull(options: FactoryResetOptions): ResetMethod | null {
   try {
     return resetWayOf(options)
   } catch {

@@ -1,4 +1,4 @@
-/** How a system erases its persistent partition at its next boot. */
+/** Schedules the erase of the persistent partition for the next boot, on muster's own images and on Kairos. */
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
@@ -6,10 +6,10 @@ import { KAIROS_PATHS } from '../../host/os/engines/kairos/layout.ts'
 import { runOrThrow, type Shell } from '../../host/os/shell.ts'
 import { NoResetError, WITHOUT_ERASING } from './errors.ts'
 
-export interface ResetWay {
+export interface ResetMethod {
   readonly kind: 'muster' | 'kairos'
   order(): Promise<void>
-  /** Removes what is left of an order, whether or not it was carried out. */
+  /** Deletes the file that schedules the erase, whether or not the erase has run. */
   withdraw(): Promise<void>
 }
 
@@ -19,13 +19,13 @@ interface Machine {
   readonly shell: Shell
 }
 
-/** The source of the initrd's script, which reads ORDER. */
+/** The initramfs script that erases the partition if the ORDER file exists. Only muster's own images have it. */
 const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
 export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
 /**
- * kairos-agent refuses to reset a machine whose cloud-config has no administrator, unless it says so. It keeps
- * GRUB's default entry, which is passive after a rollback; active may boot again once the reset has replaced it.
+ * `nousers` is needed because kairos-agent otherwise refuses to reset a machine without an admin user. The stage makes
+ * the active slot GRUB's default again, because after a rollback the reset would keep booting the passive slot.
  */
 export const KAIROS_ORDER_TEXT = `#cloud-config
 install:
@@ -37,15 +37,15 @@ stages:
 `
 const KAIROS_ENTRY = 'statereset'
 
-/** @throws NoResetError with what works instead */
-export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetWay {
+/** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
+export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetMethod {
   const at = (path: string): string => join(root, path)
   if (existsSync(at('run/cos/recovery_mode')))
     throw new NoResetError('it runs its recovery system', 'choose "factory reset" in its boot menu')
   const isOwn = existsSync(at(SCRIPT))
   if (!existsSync(at('run/cos')))
     throw new NoResetError(
-      'its system keeps no partition for data alone, so it has no factory reset',
+      'its system has no separate data partition, so it has no factory reset',
       WITHOUT_ERASING,
     )
   if (!isOwn && !existsSync(at('etc/kairos-release')))
@@ -84,7 +84,7 @@ export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetWay {
   }
 }
 
-/** kairos-agent selects the entry even if the disk's GRUB lacks it. Kairos' own GRUB, and its UKI, always have it. */
+/** Whether the boot menu has the reset entry, which kairos-agent does not check. Kairos' own GRUB and UKI have it. */
 function hasKairosEntry(state: string): boolean {
   if (['grub', 'grub2'].some((folder) => existsSync(join(state, folder, 'grub.cfg')))) return true
   const ours = join(state, 'grub.cfg')

@@ -1,4 +1,4 @@
-/** Carries out what features/placement/core/image-pulls.ts decides. */
+/** Creates and deletes the pods that pre-pull images, as core/image-pulls.ts decides. */
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { MissingImage } from '../../core/status/apps/images.ts'
@@ -18,7 +18,7 @@ export async function carryOutPull(
     const { fault, machine, images } = action.pod
     if (fault !== null)
       log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: fault })
-    // It runs nothing, and must not wait for a machine that is off.
+    // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
     await deletePod(api, action.pod, { gracePeriodSeconds: 0 })
   }
   if (action.kind !== 'begin') return
@@ -26,7 +26,7 @@ export async function carryOutPull(
   const fields = { machine, image: image.name }
   const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
-  if (health === null) return failed('the machine does not say how full its disks are')
+  if (health === null) return failed('the machine does not report its disk usage')
   if (!hasRoomForImages(health)) return failed('a disk of the machine is too full')
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
@@ -36,7 +36,7 @@ export async function carryOutPull(
     )
 }
 
-/** It has what the Pod Security Standard `restricted` and a ResourceQuota ask for. */
+/** Builds the pull pod. It satisfies the `restricted` Pod Security Standard, and sets limits for ResourceQuotas. */
 const pullPod = ({ pod, machine, image }: MissingImage): object => ({
   apiVersion: 'v1',
   kind: 'Pod',

@@ -1,24 +1,20 @@
 /**
- * k3s runs one Traefik and one CoreDNS, so one machine can take all apps away. In a cluster with `failover_after`
- * the leader runs them on several, by the means that k3s has for that: a HelmChartConfig for Traefik, and for
- * CoreDNS the fields that k3s' manifest leaves open.
+ * Scales Traefik and CoreDNS across machines in clusters with `failover_after`. k3s runs one replica of each, so a
+ * single failure would take down all apps. The leader writes a HelmChartConfig for Traefik, and sets those fields of
+ * CoreDNS that k3s' manifest leaves unset.
  *
- * An annotation says what muster wrote last. Where anything else is found, a person has been there, and it stays.
+ * An annotation records what muster last wrote. A value that differs was set by an operator, and is left alone.
  */
+
 import { createHash } from 'node:crypto'
 import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
-import type { ClusterSettings } from '../../core/base/settings.ts'
 import { acceptsPod, type Toleration, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
 import { majorityOf } from '../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import type { WriteLog } from '../../host/base/log/log.ts'
-import {
-  type LocalControlPlane,
-  leadsControlPlane,
-  withOwnApi,
-} from '../../host/distribution/control-plane.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { leadsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
 import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { patchObject, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
@@ -27,42 +23,38 @@ import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
 
 const WRITTEN = 'muster.dev/written'
 
-export interface SpreadOptions extends LocalControlPlane {
-  settings(): ClusterSettings
-  readonly log: WriteLog
-}
-
-const LOOK_MS = 10_000
-/** Once all is as it should be, and the plan stays the same. */
+const POLL_MS = 10_000
+/** The recheck interval once the add-ons are up to date, unless the plan changes. */
 const AGAIN_MS = 5 * 60_000
-/** While servers have taints, a new Service may need its tolerations. */
+/** The recheck interval while servers have taints, because each new Service then needs tolerations. */
 const TAINTED_MS = 15_000
 
-export function startSpreading(options: SpreadOptions): { stop(): Promise<void> } {
+export function startSpreading(context: FeatureContext): ControllerLoop {
+  const { clock } = context
   let done = { index: -1, until: 0 }
   const reconcile = async (): Promise<number> => {
-    const { distribution, failoverAfterMs, address } = options.settings()
-    const index = options.distribution()?.index ?? -1
-    const isDue = (failoverAfterMs || address) && (index !== done.index || performance.now() >= done.until)
-    if (distribution !== 'k3s' || !isDue || !leadsControlPlane(options)) return LOOK_MS
-    await withOwnApi(options, async (api) => {
+    const { distribution, failoverAfterMs, address } = context.settings()
+    const index = context.distribution()?.index ?? -1
+    const isDue = (failoverAfterMs || address) && (index !== done.index || clock.monotonic() >= done.until)
+    if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_MS
+    await withOwnApi(context, async (api) => {
       const nodes = await api.nodes()
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : [])
-        for (const fields of await spread(api, nodes)) options.log('info', 'add-on.spread', fields)
+        for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
       const keys = address ? repellingKeys(serversOf(nodes)) : []
       for (const service of await letBalancersTolerate(api, keys))
-        options.log('info', 'balancer.tolerates', { service, taints: keys.join() })
-      // A Node appears some time after its machine is in the plan.
-      if (nodes.length >= options.status().nodes.length)
-        done = { index, until: performance.now() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
+        context.log('info', 'balancer.tolerates', { service, taints: keys.join() })
+      // Keep checking until every member has its Node, which appears some time after the machine joins the plan.
+      if (nodes.length >= context.members().length)
+        done = { index, until: clock.monotonic() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
     })
-    return LOOK_MS
+    return POLL_MS
   }
   return new ControllerLoop({
     reconcile,
     onError: (error, failures) => {
-      if (failures === 3) options.log('warn', 'add-on.not-spread', { message: errorText(error) })
-      return LOOK_MS
+      if (failures === 3) context.log('warn', 'add-on.not-spread', { message: errorText(error) })
+      return POLL_MS
     },
     isCoalesced: true,
   })
@@ -74,15 +66,15 @@ type Nodes = readonly Pick<KubernetesNode, 'isServer' | 'taints'>[]
 const serversOf = (nodes: Nodes): Nodes => nodes.filter(({ isServer }) => isServer)
 
 /**
- * Returns as many as it takes for one to outlive the servers that the cluster can lose, and at least two. But each
- * needs a machine of its own that accepts it, or it would stay Pending.
+ * Returns enough replicas to survive the loss of a minority of the servers, and at least two. The result is capped at
+ * the number of Nodes that accept the pod, because further replicas would stay Pending.
  */
 function replicasAmong(nodes: Nodes, tolerations: readonly Toleration[]): number {
   const places = nodes.filter((node) => acceptsPod(node, tolerations)).length
   return Math.min(places, Math.max(2, majorityOf(serversOf(nodes).length)))
 }
 
-/** k3s notes which manifest an object came from. Those of its add-ons are named like the object. */
+/** Whether the object comes from a bundled k3s manifest. Those manifests have the same name as their object. */
 const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
   metadata.annotations['objectset.rio.cattle.io/owner-name'] === metadata.name
 
@@ -90,10 +82,10 @@ const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
 
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
-/** Only pods with these values avoid each other. Else the last of them would keep k3s' own pod from the only machine. */
+/** Anti-affinity applies only to pods with this label, so that they cannot block k3s' default pod on a single Node. */
 const SPREAD = { 'muster.dev/spread': 'traefik' }
 
-/** For the chart of any k3s since 1.21. */
+/** Returns Helm values that work with the Traefik chart of every k3s since 1.21. */
 const traefikValues = (replicas: number): string =>
   stringify({
     deployment: { replicas, podLabels: { ...SPREAD } },
@@ -108,16 +100,16 @@ const traefikValues = (replicas: number): string =>
         ],
       },
     },
-    // With a pod on each server there is no room for one more.
+    // With a replica on each server there is no Node for a surge pod, so an old pod must stop first.
     updateStrategy: { rollingUpdate: { maxUnavailable: 1 } },
-    // Through the Service `kubernetes` it may watch a dead server, and send to dead pods for 40 s.
+    // Use the local API server. Through the Service, Traefik may watch a dead server and route to dead pods for 40 s.
     env: [
       { name: 'KUBERNETES_SERVICE_HOST', valueFrom: { fieldRef: { fieldPath: 'status.hostIP' } } },
       { name: 'KUBERNETES_SERVICE_PORT', value: String(API_PORT) },
     ],
     additionalArguments: [
       '--providers.providersThrottleDuration=500ms',
-      // A pod that is evicted still gets requests until all machines have heard of it.
+      // An evicted pod keeps receiving requests until all machines have updated their endpoints.
       ...['web', 'websecure'].map(
         (port) => `--entryPoints.${port}.transport.lifeCycle.requestAcceptGraceTimeout=5s`,
       ),
@@ -141,16 +133,16 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   const found = await readObject(api, path, helmSchema)
   if (found !== null && found.metadata.annotations[WRITTEN] !== digestOf(found.spec.valuesContent)) return []
   if (chart === null || !isOfK3s(chart)) {
-    // Our values would replace those of a person's own chart of that name.
+    // Delete muster's values, because they would override those of a user's own chart with this name.
     if (found !== null) await api.request('DELETE', path)
     return []
   }
   const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
-  // Beside one server, k3s' own pod is better: it may run anywhere.
+  // With a single server, keep k3s' defaults, which let the pod run on any Node.
   const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
-  // Left out, it becomes `reinstall` and overrides the chart's: a failed upgrade would then uninstall Traefik.
-  // Only a person sets `abort`.
+  // An omitted failurePolicy defaults to `reinstall` and overrides the chart's, so a failed upgrade would uninstall
+  // Traefik. `abort` is kept, because only an operator sets it.
   const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
   if (found === null && valuesContent === '') return []
   if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
@@ -184,7 +176,7 @@ const deploymentSchema = z.object({
   }),
 })
 
-/** It also runs on agents, which have no API server. By itself it takes 45 s to notice a dead one. */
+/** Shortens the 45 s that CoreDNS needs to detect a dead API server. On agents it has no local API server to use. */
 const SHORT_PING = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_SECONDS'].map((name) => ({
   name,
   value: '3',
@@ -199,7 +191,7 @@ export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   const isKeptApart =
     replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
   if (replicas === found.spec.replicas && isKeptApart) return []
-  // k3s' rule also counts the pods that an update is about to end: with the old one on a, both new ones may go to b.
+  // k3s' constraint also counts old pods during a rolling update, so both new pods could land on the same Node.
   const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
     matchLabelKeys: ['pod-template-hash'],
     ...rule,

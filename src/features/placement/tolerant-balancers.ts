@@ -1,6 +1,6 @@
 /**
- * A Service of the type LoadBalancer answers only on machines that run a pod of k3s' load balancer. Any server may have
- * the shared address, so those pods must tolerate the taints that people gave the servers.
+ * Makes the pods of k3s' load balancer tolerate the servers' taints. A LoadBalancer Service responds only on machines
+ * that run such a pod, and any server may hold the shared address.
  */
 import * as z from 'zod'
 import { acceptsPod, type Taint, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
@@ -13,7 +13,7 @@ import {
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
-/** A copy of what muster wrote. Tolerations that differ from it are a person's, and stay. */
+/** This annotation records what muster wrote. Tolerations that differ were set by an operator, and are kept. */
 const WRITTEN = 'muster.dev/tolerations'
 
 const OF_K3S = tolerationsSchema.parse([
@@ -34,7 +34,7 @@ export function repellingKeys(servers: readonly { readonly taints: readonly Tain
   return [...new Set(repelling.map(({ key }) => key))].sort()
 }
 
-/** Nothing is written without keys: each change restarts the balancer's pods. @returns the Services that it changed */
+/** Annotates the Services, and returns those changed. Without keys it writes nothing, as a change restarts pods. */
 export async function letBalancersTolerate(api: Requests, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []
   const wanted = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))

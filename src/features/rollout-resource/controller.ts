@@ -1,7 +1,8 @@
 /**
- * The controller of the custom resource Rollout, by which kubectl and GitOps upgrade operating systems. It
- * runs on the leader. reconcile.ts decides.
+ * Runs the controller of the Rollout custom resource, through which kubectl and GitOps tools upgrade the OS. It is
+ * active only on the leader. reconcile.ts makes the decisions.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -10,7 +11,7 @@ import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import type { WriteLog } from '../../host/base/log/log.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
 import {
   type LocalControlPlane,
   leadsControlPlane,
@@ -34,18 +35,17 @@ import {
   ROLLOUTS_PATH,
 } from './resource-definition.ts'
 
-export interface RolloutControllerOptions extends LocalControlPlane {
+export interface RolloutControllerOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'log'> {
   history(): readonly HistoryEntry[]
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
-  readonly log: WriteLog
 }
 
-/** Poll interval. `kubectl get -w` lags by this. */
-const LOOK_MS = 2_000
-/** A new resource needs four: note the index, give the command, write the outcome, check once more. */
+/** The reconcile interval. `kubectl get -w` lags by up to this time. */
+const POLL_MS = 2_000
+/** The steps per pass. A new resource needs four: record the index, send the command, write the result, recheck. */
 const STEPS_MAX = 6
-/** Old Rollouts are a history, but each costs a check. */
+/** Limits the tracked resources. Old Rollouts are kept as history, but each one is checked in every pass. */
 const RESOURCES_MAX = 1_000
 
 export function startRolloutController(options: RolloutControllerOptions): { stop(): Promise<void> } {
@@ -55,16 +55,16 @@ export function startRolloutController(options: RolloutControllerOptions): { sto
     async reconcile(stopping) {
       // Two leaders at once do no harm: see reconcile.ts.
       if (leadsControlPlane(options)) {
-        await new Term(options, stopping).serve()
+        await new LeaderTerm(options, stopping).serve()
         last = ''
       }
-      return LOOK_MS
+      return POLL_MS
     },
     onError(error) {
       const message = errorText(error)
       if (message !== last) options.log('warn', 'rollouts.unserved', { message })
       last = message
-      return LOOK_MS
+      return POLL_MS
     },
   })
   return { stop: () => loop.stop() }
@@ -76,7 +76,7 @@ interface Work extends StepOutcomes {
   readonly isMaking: boolean
 }
 
-class Term {
+class LeaderTerm {
   readonly #options: RolloutControllerOptions
   readonly #stop = new AbortController()
   readonly #signal: AbortSignal
@@ -95,7 +95,7 @@ class Term {
     try {
       await define(api)
       const watching = this.#watch(api)
-      await Promise.race([this.#lookAgainAndAgain(api), watching])
+      await Promise.race([this.#reconcileWhileLeading(api), watching])
     } finally {
       this.#stop.abort()
       api.close()
@@ -103,16 +103,16 @@ class Term {
   }
 
   async #watch(api: KubernetesApi): Promise<void> {
-    for (; !this.#signal.aborted; await sleep(LOOK_MS, undefined, { signal: this.#signal })) {
+    for (; !this.#signal.aborted; await sleep(POLL_MS, undefined, { signal: this.#signal })) {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
-      for (const item of items) this.#hear('ADDED', item)
+      for (const item of items) this.#updateCache('ADDED', item)
       for await (const { type, object } of api.watch(ROLLOUTS_PATH, metadata.resourceVersion, this.#signal))
-        this.#hear(type, object)
+        this.#updateCache(type, object)
     }
   }
 
-  #hear(type: string, object: unknown): void {
+  #updateCache(type: string, object: unknown): void {
     const read = resourceSchema.safeParse(object)
     if (!read.success) return
     const { name } = read.data.metadata
@@ -121,30 +121,35 @@ class Term {
       this.#resources.set(name, read.data)
   }
 
-  async #lookAgainAndAgain(api: KubernetesApi): Promise<void> {
+  async #reconcileWhileLeading(api: KubernetesApi): Promise<void> {
     while (!this.#signal.aborted && leadsControlPlane(this.#options)) {
-      // Once for all: most of a thousand old resources need no more.
-      const seen = this.#look()
+      // Read the cluster state once for all resources, because most are finished and need only one step.
+      const seen = this.#clusterState()
       for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
-      await sleep(LOOK_MS, undefined, { signal: this.#signal }).catch(() => undefined)
+      await sleep(POLL_MS, undefined, { signal: this.#signal }).catch(() => undefined)
     }
   }
 
-  #look(): RolloutClusterState | null {
+  #clusterState(): RolloutClusterState | null {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
     const { rollout: shown, beside, problems } = this.#options.status()
-    // A rollout that a bug hides has not ended.
+    // If a bug keeps the rollout out of the status, its absence must not be read as its end.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // A rollout of a command hides that of the images.
+    // While a command rollout is shown, the OS rollout is in `beside`.
     const rollout = shown?.command === undefined ? shown : beside
-    return { index, rollout, history: this.#options.history(), at: new Date().toISOString() }
+    return {
+      index,
+      rollout,
+      history: this.#options.history(),
+      at: new Date(this.#options.clock.now()).toISOString(),
+    }
   }
 
   async #settle(api: KubernetesApi, name: string, first: RolloutClusterState | null): Promise<void> {
     for (let steps = 0; steps < STEPS_MAX && !this.#signal.aborted; steps++) {
       const resource = this.#resources.get(name)
-      const seen = steps === 0 ? first : this.#look()
+      const seen = steps === 0 ? first : this.#clusterState()
       if (resource === undefined || seen === null) return
       const work = this.#workOn(resource)
       const { status, next } = reconcileRollout(resource, seen, work)
@@ -158,7 +163,7 @@ class Term {
         this.#work.set(name, { ...work, answer })
         if (!answer.ok && answer.later) return
       } else if (next?.kind === 'image') {
-        if (!work.isMaking) this.#make(name, work, next.wanted)
+        if (!work.isMaking) this.#prepareImage(name, work, next.wanted)
         return
       } else if (isWritten) return
     }
@@ -172,30 +177,30 @@ class Term {
     return work
   }
 
-  #make(name: string, work: Work, wanted: ImageRequest): void {
+  #prepareImage(name: string, work: Work, wanted: ImageRequest): void {
     this.#work.set(name, { ...work, isMaking: true })
-    const make = async (): Promise<ImageAnswer> => {
+    const prepareImage = async (): Promise<ImageAnswer> => {
       try {
         return await this.#options.image(wanted, this.#signal)
       } catch (error) {
         return { ok: false, message: errorText(error), hint: 'see the log' }
       }
     }
-    void make().then((image) => {
+    void prepareImage().then((image) => {
       const now = this.#work.get(name)
       if (now?.uid === work.uid && now.generation === work.generation)
         this.#work.set(name, { ...now, image, isMaking: false })
     })
   }
 
-  #complain(name: string, error: unknown): void {
+  #warnOnce(name: string, error: unknown): void {
     const message = errorText(error)
     if (this.#lastErrors.get(name) === message) return
     this.#lastErrors.set(name, message)
     this.#options.log('warn', 'rollouts.unwritten', { name, message })
   }
 
-  /** @returns false where the resource has changed: the watch will tell */
+  /** Writes the status. Returns false if it was rejected. After a conflict, the watch delivers the new version. */
   async #write(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
     const { name, resourceVersion } = resource.metadata
     const body = {
@@ -207,13 +212,13 @@ class Term {
     }
     try {
       const path = `${ROLLOUTS_PATH}/${encodeURIComponent(name)}/status`
-      this.#hear('MODIFIED', JSON.parse(await api.request('PUT', path, body)))
+      this.#updateCache('MODIFIED', JSON.parse(await api.request('PUT', path, body)))
       return true
     } catch (error) {
       const code = error instanceof KubernetesApiError ? (error.status ?? 500) : 500
       if (code >= 500) throw error
       // One refused status must not block the other resources.
-      if (code !== 409 && code !== 404) this.#complain(name, error)
+      if (code !== 409 && code !== 404) this.#warnOnce(name, error)
       return false
     }
   }
@@ -224,7 +229,7 @@ const listSchema = z.object({
   items: z.array(z.unknown()),
 })
 
-/** The API server takes a moment to serve a new kind. */
+/** The API server needs a moment before it serves a new CustomResourceDefinition. */
 const ESTABLISHED_MS = 1_000
 
 async function define(api: KubernetesApi): Promise<void> {

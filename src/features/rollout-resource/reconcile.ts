@@ -1,9 +1,9 @@
 /**
- * Derives muster's commands from a Rollout's spec, and its status from the cluster. Pure.
+ * Derives muster's commands from a Rollout's spec, and its status from the cluster. This module does no I/O.
  *
- * Each generation leads to one command at most, even if the leader changes: first the plan's index goes into
- * the status, then out goes the command, under that index and the resource's name. A new leader repeats it,
- * and the plan refuses late repetitions.
+ * Each generation causes at most one command, even if the leader changes. The plan's index is first written to the
+ * status, and then forms the command's idempotency key. A new leader resends the command, and the plan rejects
+ * duplicates.
  */
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
@@ -21,27 +21,27 @@ import {
 } from './resource.ts'
 
 export interface RolloutClusterState {
-  /** Of the certified plan. */
+  /** The index of the certified plan. */
   readonly index: number
   readonly rollout: StatusRollout | null
   readonly history: readonly HistoryEntry[]
   readonly at: string
 }
 
-/** Of this process, for this generation. */
+/** The results that this process has obtained for the resource's current generation. */
 export interface StepOutcomes {
   readonly image: ImageAnswer | null
   readonly answer: CommandAnswer | null
 }
 
 export interface ReconcileStep {
-  /** Write this first, where it differs. */
+  /** The status to write before running `next`, if it differs from the stored status. */
   readonly status: RolloutStatus
   readonly next:
     | null
-    /** Then reconcile again. */
+    /** Prepare this image, and then reconcile again. */
     | { readonly kind: 'image'; readonly wanted: ImageRequest }
-    /** Then reconcile again with the answer. */
+    /** Send this command, and then reconcile again with its result. */
     | {
         readonly kind: 'order'
         readonly command: Command
@@ -77,11 +77,14 @@ export function reconcileRollout(
   if (answer !== null && !answer.ok && !answer.later) return refuse(textOf(answer))
 
   const action = wantedAction(status, spec, seen)
-  // A rollout of the distribution hides this resource's own. Decide afterwards.
+  // A Kubernetes rollout hides this resource's OS rollout in the status, so wait until it has finished.
   if (action === null && status.rollout !== undefined && isDistributionBusy(seen))
     return { status: wait(DISTRIBUTION_BUSY), next: null }
   if (action === null)
-    return observed(withoutPhase({ ...status, ...heeded(spec), observedGeneration: generation }), seen)
+    return observed(
+      withoutPhase({ ...status, ...observedFields(spec), observedGeneration: generation }),
+      seen,
+    )
   const command = commandOf(action, spec, known.image)
   if ('refused' in command) return refuse(command.refused)
   if ('source' in command)
@@ -113,7 +116,7 @@ const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterStat
 
 type WantedAction = 'upgrade' | 'pause' | 'resume' | 'abort' | 'rollback' | 'limit'
 
-/** Null if nothing needs to change, or a later rollout took over. */
+/** Returns the action that the spec requires. Null if nothing must change, or a later rollout has taken over. */
 function wantedAction(
   status: RolloutStatus,
   spec: RolloutSpec,
@@ -125,7 +128,7 @@ function wantedAction(
       if (status.began !== imagesOf(spec)) return 'upgrade'
       if (own === null) return null
       if (status.isBack === true) return 'upgrade'
-      if (isLetGo(status, spec, own)) return own.state === 'aborted' ? 'upgrade' : 'resume'
+      if (isResumed(status, spec, own)) return own.state === 'aborted' ? 'upgrade' : 'resume'
       const isOver = own.state === 'aborted' || own.state === 'done'
       return !isOver && status.limits !== limitsIn(spec) ? 'limit' : null
     }
@@ -136,15 +139,15 @@ function wantedAction(
     case 'RolledBack':
       if (own === null) return null
       if (status.isBack !== true) return 'rollback'
-      if (!isLetGo(status, spec, own)) return null
+      if (!isResumed(status, spec, own)) return null
       return own.state === 'aborted' ? 'rollback' : 'resume'
     default:
       return assertNever(spec.state)
   }
 }
 
-/** Changes of other fields say nothing about a failure. */
-function isLetGo(before: RolloutStatus, { resume }: RolloutSpec, { state }: StatusRollout): boolean {
+/** Whether the spec asks to continue a stopped rollout. Only `resume` and `state` count, and no other edit. */
+function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: StatusRollout): boolean {
   const isRaised = resume > (before.resume ?? 0)
   switch (state) {
     case 'halted':
@@ -161,23 +164,23 @@ function isLetGo(before: RolloutStatus, { resume }: RolloutSpec, { state }: Stat
   }
 }
 
-/** What the next generation is compared with. While paused, a raised `resume` waits. */
-const heeded = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
+/** Returns the fields to compare the next generation with. A `resume` raised while paused takes effect later. */
+const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
   state === 'Paused' ? { state } : { state, resume }
 
 /** The rollout that this resource started; null once a later one has started. */
 const ownOf = ({ rollout: number }: RolloutStatus, { rollout }: RolloutClusterState): StatusRollout | null =>
   rollout?.kind === 'os' && rollout.number === number ? rollout : null
 
-const short = (...parts: readonly unknown[]): string =>
+const shortHash = (...parts: readonly unknown[]): string =>
   createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 16)
 
-/** Rollouts with the same images are the same; limits do not matter. */
+/** Hashes the fields that identify what a rollout installs. Changing the limits does not start a new rollout. */
 const imagesOf = ({ images, version, architectures, signatures }: RolloutSpec): string =>
-  short(images, version, architectures, signatures)
+  shortHash(images, version, architectures, signatures)
 
 const limitsIn = ({ maxUnavailable, healthDeadline, acceptDowntime, window }: RolloutSpec): string =>
-  short(maxUnavailable, healthDeadline, acceptDowntime, window)
+  shortHash(maxUnavailable, healthDeadline, acceptDowntime, window)
 
 function commandOf(
   action: WantedAction,
@@ -206,7 +209,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
   if (source === undefined) {
     const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
     if (images.length < references.length)
-      return { refused: 'one of the images is not valid: write [ARCH=]ADDRESS@sha256:DIGEST' }
+      return { refused: 'one of the images is not valid: write [ARCH=]URL@sha256:DIGEST' }
     if (architectures.length > 0)
       return { refused: '`architectures` is only for container images: write ARCH= before each other image' }
     return { version, images }
@@ -232,7 +235,7 @@ function busyText(action: WantedAction, seen: RolloutClusterState): string | nul
   const names = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
   return names.length === 0
     ? null
-    : `waiting for ${names.join(', ')} to finish rollout ${rollout.number}; if a machine will never come back, end its turn with \`muster lock break\``
+    : `waiting for ${names.join(', ')} to finish rollout ${rollout.number}; if a machine will never come back, release its lock with \`muster lock break\``
 }
 
 // --- status ------------------------------------------------------------------------------------------------
@@ -251,12 +254,12 @@ function begun(
     ...number,
     ...images,
     ...back,
-    ...heeded(spec),
+    ...observedFields(spec),
     observedGeneration: metadata.generation,
   })
 }
 
-/** From now on the rollout tells its phase. */
+/** Clears the phase and message, so that they are derived from the running rollout. */
 function withoutPhase({ phase: _, message: __, ...status }: RolloutStatus): RolloutStatus {
   return status
 }
@@ -295,7 +298,7 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
   const shown = [...left, ...nodes.filter(({ state }) => state === 'done')].slice(0, NODES_MAX)
   return {
     ...status,
-    // A refused spec stays refused until the next one. The earlier rollout continues.
+    // The phase stays Refused until the spec changes again. The earlier rollout continues meanwhile.
     ...(status.phase === 'Refused' ? {} : { phase: PHASES[own.state], message: messageOf(own, status) }),
     ...(target === null ? {} : { target }),
     done: `${done}/${all}`,
@@ -308,9 +311,9 @@ function messageOf({ state, reason }: StatusRollout, { state: asked }: RolloutSt
     case 'running':
       return 'upgrading one machine after another'
     case 'done':
-      return 'every machine that boots from slots has it; machines that join later get it too'
+      return 'every machine that boots from slots runs the image; machines that join later get it too'
     case 'aborted':
-      return 'no more machines get it'
+      return 'no more machines get the image'
     case 'paused':
       return `${reason ?? 'somebody paused it'}: ${asked === 'Paused' ? 'set `state: Running`' : 'raise `resume`'} to continue`
     case 'halted':
@@ -320,7 +323,7 @@ function messageOf({ state, reason }: StatusRollout, { state: asked }: RolloutSt
   }
 }
 
-/** For `kubectl wait` and GitOps tools. */
+/** Adds the Ready and Stalled conditions, for `kubectl wait` and GitOps tools. */
 function withConditions(status: RolloutStatus, at: string): RolloutStatus {
   const { phase = 'Pending', message = '' } = status
   const condition = (type: string, holds: boolean): NonNullable<RolloutStatus['conditions']>[number] => {

@@ -11,7 +11,7 @@ export const ROLLOUTS_PATH = `/apis/${API_VERSION}/${PLURAL}`
 export const DEFINITIONS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
 
 /** Raise this with every change. muster replaces older definitions, and leaves newer ones alone. */
-const REVISION = 4
+const REVISION = 5
 export const REVISION_KEY = `${GROUP}/revision`
 
 export const DEFINITION = {
@@ -20,7 +20,7 @@ export const DEFINITION = {
   metadata: { name: `${PLURAL}.${GROUP}`, annotations: { [REVISION_KEY]: String(REVISION) } },
   spec: {
     group: GROUP,
-    // No namespace: its owner could reboot everybody's machines.
+    // The resource is not namespaced, because the admin of one namespace must not be able to reboot all machines.
     scope: 'Cluster',
     names: { plural: PLURAL, singular: 'rollout', kind: 'Rollout', listKind: 'RolloutList' },
     versions: [
@@ -49,7 +49,7 @@ export const DEFINITION = {
   },
 } as const
 
-/** A structural schema, as the API server requires. It forbids no unknown fields. */
+/** Converts a schema into the structural form that the API server requires, without `additionalProperties`. */
 function structureOf(schema: z.ZodType): object {
   const { $schema: _, ...structure } = z.toJSONSchema(schema, {
     io: 'input',

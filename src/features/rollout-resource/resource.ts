@@ -1,4 +1,4 @@
-/** Spec and status of Rollout, the custom resource that upgrades every machine's operating system. */
+/** Defines the spec and status of Rollout, the custom resource that upgrades every machine's operating system. */
 import * as z from 'zod'
 import { DEFAULT_POLICY, VERSION_MAX, windowSchema } from '../../core/plan/os.ts'
 
@@ -8,7 +8,7 @@ const IMAGE =
 
 const STATES = ['Running', 'Paused', 'Aborted', 'RolledBack'] as const
 
-/** `kubectl explain` shows it, and the API server enforces it. */
+/** The spec of a Rollout. The API server enforces this schema, and `kubectl explain` shows its descriptions. */
 export const specSchema = z
   .object({
     images: z
@@ -16,7 +16,7 @@ export const specSchema = z
       .min(1)
       .max(8)
       .describe(
-        'What the machines boot, as for `muster upgrade`: [ARCH=]ADDRESS@sha256:DIGEST, one for each architecture; or a single docker://REGISTRY/NAME:TAG, which the leader resolves once; or a single ref:WORDS for the system’s own tool. A change starts another rollout.',
+        'What the machines boot, as for `muster upgrade`: [ARCH=]URL@sha256:DIGEST, one for each architecture; or a single docker://REGISTRY/NAME:TAG, which the leader resolves once; or a single ref:WORDS for the system’s own tool. A change starts another rollout.',
       ),
     version: z
       .string()
@@ -41,7 +41,9 @@ export const specSchema = z
       .min(0)
       .max(64)
       .default(DEFAULT_POLICY.canary)
-      .describe('How many machines go first. Then check them, and raise `resume` to continue.'),
+      .describe(
+        'How many machines are upgraded before the rollout pauses. Check them, and raise `resume` to continue.',
+      ),
     maxUnavailable: z
       .int()
       .min(1)
@@ -67,7 +69,7 @@ export const specSchema = z
     acceptDowntime: z
       .boolean()
       .default(DEFAULT_POLICY.acceptDowntime)
-      .describe('Even if too few servers are left, and the cluster is down while one reboots.'),
+      .describe('Reboot a server even if the cluster loses its quorum until that server is back.'),
     state: z
       .enum(STATES)
       .default('Running')
@@ -83,11 +85,11 @@ export const specSchema = z
     why: z.string().min(1).max(256).optional().describe('The reason, for the history.'),
   })
   .describe(
-    'An operating system for all machines, one after another. Whoever may create this can reboot all machines.',
+    'Upgrades the operating system of all machines, one after another. Whoever may create this can reboot all machines.',
   )
 export type RolloutSpec = z.infer<typeof specSchema>
 
-/** Each takes up to 1 KiB of the status. Counts cover the rest. */
+/** The status lists at most this many machines, at up to 1 KiB each. The `done` count still covers all machines. */
 export const NODES_MAX = 500
 
 const conditionSchema = z.object({
@@ -105,14 +107,14 @@ export const rolloutStatusSchema = z.object({
     .int()
     .optional()
     .describe('The last generation of the spec that was carried out or refused.'),
-  phase: z.enum(PHASES).optional().describe('How far it is.'),
+  phase: z.enum(PHASES).optional().describe('The phase of the rollout.'),
   message: z
     .string()
     .optional()
-    .describe('What it is waiting for, or why it does not continue, and what you can do.'),
-  rollout: z.int().optional().describe('Its number in `muster rollout status`.'),
+    .describe('What the rollout is waiting for, or why it does not continue, and what you can do.'),
+  rollout: z.int().optional().describe('The rollout’s number in `muster rollout status`.'),
   target: z.string().optional().describe('What the machines boot.'),
-  done: z.string().optional().describe('How many machines have it, out of all that boot from slots.'),
+  done: z.string().optional().describe('How many machines run the image, out of all that boot from slots.'),
   nodes: z
     .array(
       z.object({
@@ -128,22 +130,20 @@ export const rolloutStatusSchema = z.object({
     .array(conditionSchema)
     .optional()
     .describe(
-      'Ready: every machine that boots from slots has it. Stalled: it does not continue without a person.',
+      'Ready: every machine that boots from slots runs the image. Stalled: the rollout needs an operator to continue.',
     ),
-  began: z.string().optional().describe('The images that it last started with.'),
-  limits: z.string().optional().describe('The limits that last applied.'),
-  isBack: z.boolean().optional().describe('Whether it was rolled back.'),
+  began: z.string().optional().describe('A hash of the images with which the rollout last started.'),
+  limits: z.string().optional().describe('A hash of the limits that were last applied.'),
+  isBack: z.boolean().optional().describe('Whether the rollout was rolled back.'),
   state: z.enum(STATES).optional().describe('The `state` that was last carried out.'),
   resume: z
     .int()
     .optional()
-    .describe('The `resume` that last counted: only a higher one continues the rollout.'),
+    .describe('The last applied value of `resume`. Only a higher value continues the rollout.'),
   order: z
     .object({ generation: z.int(), index: z.int() })
     .optional()
-    .describe(
-      'The generation that is being carried out, and the index of muster’s plan from which on it counts.',
-    ),
+    .describe('The generation that is being applied, and the index of muster’s plan when that began.'),
 })
 export type RolloutStatus = z.infer<typeof rolloutStatusSchema>
 
@@ -154,7 +154,7 @@ export const resourceSchema = z.object({
     generation: z.int(),
     resourceVersion: z.string().max(64),
   }),
-  /** Unparsed: another release's definition may have accepted it. */
+  /** The spec is parsed later, because it may have been stored under another release's definition. */
   spec: z.unknown(),
   status: rolloutStatusSchema.catch({}).default({}),
 })

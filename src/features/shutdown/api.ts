@@ -7,7 +7,7 @@ import { post } from '../../host/api/route.ts'
 import { shutdownProgressSchema } from './core/stages.ts'
 
 export const SHUTDOWN_ROUTES = {
-  /** Powers off all machines. The lines end when this one has been told to; a client that leaves stops nothing. */
+  /** Powers off all machines, and streams progress until this one powers off. Disconnecting does not cancel it. */
   shutdown: post('/v1/shutdown', 'power', {
     request: issuerSchema.extend({ timeoutMs: timeoutSchema }),
     lines: shutdownProgressSchema,

@@ -1,6 +1,7 @@
 /**
- * Stops the apps for a shutdown, and lets them start again. All Nodes are cordoned before the first pod is deleted,
- * so the replacements wait. The mark is on the Nodes, and so in the shutdown's backup: any server can undo it.
+ * Stops the apps for a shutdown, and starts them again. All Nodes are cordoned before any pod is deleted, so
+ * replacements stay Pending. A Node annotation marks these cordons, so any server can undo them, even after restoring
+ * the backup.
  */
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
@@ -9,7 +10,7 @@ import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod, isDrainable } from '../../host/distribution/kubernetes/pods.ts'
 import { volumesToDetach } from './attachments.ts'
 
-/** `on` or `absent`: what the machine was at the shutdown. */
+/** Marks a Node that a shutdown cordoned. The value is `on` if the machine took part, and `absent` otherwise. */
 export const SHUT_DOWN = 'muster.dev/shutdown'
 
 const WEBHOOKS = '/apis/admissionregistration.k8s.io/v1'
@@ -20,8 +21,8 @@ const webhooksSchema = z.object({
 })
 
 /**
- * Apps need DNS and storage while they stop. And without the pod of an admission webhook, Kubernetes may refuse the
- * very change that would let that pod start again.
+ * Returns the namespaces whose pods keep running. Apps need DNS and storage while they stop. Without an admission
+ * webhook's pod, Kubernetes may reject the very change that would let that pod start again.
  */
 async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
   const lists = await Promise.all(
@@ -37,10 +38,10 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
 }
 
 /**
- * One pass; it can be repeated on any server. Pods are deleted and not evicted: a disruption budget would refuse.
- * @param going names of the machines that have the order. On others no kubelet may be there to end a pod.
- * @param asked UIDs of the pods that earlier passes found, to which this one adds
- * @returns how many still run, and after that how many of their volumes are still attached
+ * Runs one idempotent pass of stopping the apps. Pods are deleted, because a disruption budget would block an eviction.
+ * @param going the names of the machines that have the shutdown order; others may have no kubelet to stop a pod
+ * @param asked the UIDs of the pods to stop, which the first pass fills in
+ * @returns the number of pods that still run or, once that is zero, of volumes that are still attached
  */
 export async function stopApps(
   api: KubernetesApi,
@@ -48,7 +49,7 @@ export async function stopApps(
   asked: Set<string>,
 ): Promise<number> {
   const nodes = await api.nodes()
-  // A cordon of a person or of a drain stays theirs.
+  // Skip Nodes that an operator or a drain has cordoned, so that they stay cordoned after the restart.
   await Promise.all(
     nodes
       .filter(({ isCordoned }) => !isCordoned)
@@ -64,7 +65,7 @@ export async function stopApps(
   const pods = (await Promise.all(ready.map(({ name }) => api.pods(name))))
     .flat()
     .filter((pod) => isDrainable(pod) && !spared.has(pod.metadata.namespace))
-  // A pod that tolerates the cordon comes back at once, and is left alone then.
+  // Delete only the pods of the first pass, because a pod that tolerates the cordon is recreated at once.
   if (asked.size === 0) for (const pod of pods) asked.add(pod.metadata.uid)
   const left = pods.filter((pod) => asked.has(pod.metadata.uid))
   await Promise.all(

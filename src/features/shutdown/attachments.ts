@@ -1,6 +1,6 @@
 /**
- * Storage such as Longhorn detaches a volume some seconds after its pod has ended. If the machines went before that,
- * it would take their replicas for failed, one after another.
+ * Lets a shutdown wait until volumes are detached. Storage such as Longhorn detaches a volume a few seconds after its
+ * pod has stopped, and would mark the replicas as failed if their machines powered off before that.
  */
 import * as z from 'zod'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
@@ -11,7 +11,7 @@ const attachmentSchema = z.object({
   spec: z.object({ nodeName: z.string(), source: z.object({ persistentVolumeName: z.string().optional() }) }),
 })
 
-/** Counts the volumes that are still attached to these machines. Those of pods that run on do not count. */
+/** Counts the volumes that are still attached to these machines, except those that a running pod uses. */
 export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<number> {
   const all = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
   const attached = all.filter(({ spec }) => machines.includes(spec.nodeName))

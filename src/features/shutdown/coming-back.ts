@@ -1,4 +1,4 @@
-/** Undoes what a shutdown did to Kubernetes. Every server looks, also one that missed the shutdown. */
+/** Uncordons the Nodes after a shutdown. Every server does this, including a server that missed the shutdown. */
 
 import { hasKubernetes } from '../../core/status/status.ts'
 import { markedNodes, SHUT_DOWN, startApps } from './apps.ts'
@@ -8,7 +8,7 @@ import type { ShutdownMachine } from './machine.ts'
 
 export class ComingBack {
   readonly #machine: ShutdownMachine
-  /** Since when this server sees the shutdown's cordons. */
+  /** The uptime at which this server first saw the shutdown's cordons. */
   #markedSince: number | null = null
 
   constructor(machine: ShutdownMachine) {
@@ -19,7 +19,7 @@ export class ComingBack {
     return this.#markedSince !== null
   }
 
-  /** A machine that reboots at once finds the others still up. A server that does not answer may just have gone. */
+  /** Whether every reachable server confirms that it is not shutting down. This machine may have rebooted early. */
   async isShutdownOver(ending: AbortSignal): Promise<boolean> {
     const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)
     const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, ending)))
@@ -28,7 +28,7 @@ export class ComingBack {
 
   /** @param ending is aborted if a new shutdown begins */
   async startAppsIfDue(ending: AbortSignal): Promise<void> {
-    const { status, withApi, uptime, log } = this.#machine
+    const { status, members, withApi, uptime, log } = this.#machine
     if (!hasKubernetes(status()) || !isServing(status())) {
       this.#markedSince = null
       return
@@ -38,7 +38,7 @@ export class ComingBack {
       this.#markedSince = marked.length === 0 ? null : (this.#markedSince ?? uptime().now)
       if (this.#markedSince === null) return
       const awaited = marked.flatMap(({ name, annotations }) => (annotations[SHUT_DOWN] === 'on' ? name : []))
-      if (!mayStartApps(awaited, status(), uptime().now - this.#markedSince)) return
+      if (!mayStartApps(awaited, { nodes: members() }, uptime().now - this.#markedSince)) return
       if (!(await this.isShutdownOver(ending)) || ending.aborted) return
       await startApps(api, marked)
       this.#markedSince = null

@@ -7,6 +7,7 @@ import { withOwnApi } from '../../host/distribution/control-plane.ts'
 import { keepShutdown, uptimeNow } from '../../host/state/shutdown-file.ts'
 import type { Backups } from '../backups/backups.ts'
 import { SHUTDOWN_ROUTES } from './api.ts'
+import type { ShutdownMachine } from './machine.ts'
 import { shutdownCaller, shutdownHandlers } from './peer-call.ts'
 import { powerSwitch } from './power-off.ts'
 import { Shutdown } from './shutdown.ts'
@@ -15,9 +16,9 @@ export function shutdownFeature(
   context: FeatureContext,
   backups: Pick<Backups, 'beforeShutdown'>,
 ): Feature & Pick<Shutdown, 'isQuiet'> {
-  const { config, driver, self, status, log } = context
-  const machine: ConstructorParameters<typeof Shutdown>[0] = {
-    status,
+  const { config, driver, self } = context
+  const machine: ShutdownMachine = {
+    ...context,
     id: self,
     plan: driver.plan,
     uptime: uptimeNow,
@@ -27,7 +28,6 @@ export function shutdownFeature(
     keep: (record) => keepShutdown(config.stateDirectory, record),
     power: powerSwitch(process.env),
     onHold: (hold) => driver.handle({ kind: 'shutdown', hold }),
-    log,
   }
   const shutdown = new Shutdown(machine, context.shutdown)
   return {

@@ -1,8 +1,9 @@
-/** Does the work of each stage of a shutdown (features/shutdown/core/stages.ts), until this machine is told to power off. */
+/** Runs each stage of a shutdown (core/stages.ts), up to powering off this machine. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
-import type { Member } from '../../core/plan/genesis.ts'
 import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/order.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
 import { mayOrder } from './core/calls.ts'
@@ -17,17 +18,17 @@ import {
 import type { ShutdownMachine } from './machine.ts'
 import { PeerCalls } from './peers.ts'
 
-/** The record, which other servers change meanwhile. */
+/** Gives access to the shutdown record, which calls from other servers can change at any time. */
 export interface RecordHolder {
   current(): ShutdownRecord
   change(record: ShutdownRecord): void
-  /** Resolves when the last change is on the disk, or will not be. */
+  /** Resolves when the last change has been written to disk, or the write has failed. */
   kept(): Promise<void>
   wake(): void
 }
 
-const APPS_LOOK_MS = 1_000
-/** A stalled disk must not keep the machine on. */
+const APPS_POLL_MS = 1_000
+/** How long to wait for the record to be written. A stalled disk must not prevent the power-off. */
 const DISK_MS = 2_000
 const POWER_TRIES = 3
 const POWER_PAUSE_MS = 1_000
@@ -35,14 +36,8 @@ const POWER_PAUSE_MS = 1_000
 export const isServing = (status: StatusDocument): boolean =>
   status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
 
-export function otherMembers(
-  machine: ShutdownMachine,
-  { nodes } = machine.status(),
-): (Member & { readonly alive: boolean })[] {
-  const alive = new Map(nodes.map((node) => [node.id, node.alive]))
-  const others = machine.plan()?.members.filter(({ id }) => id !== machine.id) ?? []
-  return others.map((member) => ({ ...member, alive: alive.get(member.id) === true }))
-}
+export const otherMembers = (machine: ShutdownMachine): ClusterMember[] =>
+  machine.members().filter(({ id }) => id !== machine.id)
 
 export class GoingDown {
   readonly #machine: ShutdownMachine
@@ -50,7 +45,7 @@ export class GoingDown {
   readonly #calls: PeerCalls
   readonly #ending = new AbortController()
   readonly #begun = new Set<string>()
-  #isTold = false
+  #isPoweringOff = false
 
   constructor(machine: ShutdownMachine, record: RecordHolder) {
     this.#machine = machine
@@ -63,12 +58,12 @@ export class GoingDown {
     return this.#calls
   }
 
-  /** The operating system has taken the order to power off. */
-  get isTold(): boolean {
-    return this.#isTold
+  /** Whether the operating system has accepted the power-off command. */
+  get isPoweringOff(): boolean {
+    return this.#isPoweringOff
   }
 
-  /** Never waits, so no work can hold up the next stage. */
+  /** Advances the stage, and starts its work in the background, so that slow work cannot delay the next stage. */
   step(): void {
     const view = this.#view()
     const { now } = this.#machine.uptime()
@@ -102,7 +97,7 @@ export class GoingDown {
     const status = this.#machine.status()
     const { id, plan } = this.#machine
     const role = mayOrder(plan(), id) ? 'server' : 'agent'
-    const others = role === 'server' ? otherMembers(this.#machine, status) : []
+    const others = role === 'server' ? otherMembers(this.#machine) : []
     return {
       self: { id, role, isServing: isServing(status) },
       peers: others.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
@@ -117,7 +112,7 @@ export class GoingDown {
     void work().finally(this.#record.wake)
   }
 
-  #remark(about: 'apps' | 'backup', text: string): void {
+  #recordOutcome(about: 'apps' | 'backup', text: string): void {
     const record = this.#record.current()
     if (this.#ending.signal.aborted || record.remarks[about] !== null) return
     this.#record.change({ ...record, remarks: { ...record.remarks, [about]: text.slice(0, WARNING_MAX) } })
@@ -130,22 +125,22 @@ export class GoingDown {
       const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
       try {
         if ((await withApi((api) => stopApps(api, going, asked))) === 0)
-          return this.#remark(
+          return this.#recordOutcome(
             'apps',
             `the apps have stopped: ${asked.size} pod${asked.size === 1 ? '' : 's'}`,
           )
       } catch (error) {
         log('warn', 'shutdown.apps-not-stopped', { message: errorText(error) })
       }
-      await sleep(APPS_LOOK_MS)
+      await sleep(APPS_POLL_MS)
     }
   }
 
   async #backUp(): Promise<void> {
     try {
-      this.#remark('backup', `the backup is ${await this.#machine.backUp()}`)
+      this.#recordOutcome('backup', `the backup is ${await this.#machine.backUp()}`)
     } catch (error) {
-      this.#remark('backup', `no backup: ${errorText(error)}`)
+      this.#recordOutcome('backup', `no backup: ${errorText(error)}`)
     }
   }
 
@@ -153,11 +148,11 @@ export class GoingDown {
     const { power, uptime } = this.#machine
     await Promise.race([this.#record.kept(), sleep(DISK_MS)])
     for (let tries = 1; !this.#ending.signal.aborted; tries += 1) {
-      const fault = await power.off(this.#record.current().until - uptime().now)
-      this.#isTold = fault === null
-      if (fault === null || this.#ending.signal.aborted) return
+      const error = await power.off(this.#record.current().until - uptime().now)
+      this.#isPoweringOff = error === null
+      if (error === null || this.#ending.signal.aborted) return
       if (tries === POWER_TRIES)
-        return this.#record.change(stayingOn(this.#record.current(), fault, uptime().now))
+        return this.#record.change(stayingOn(this.#record.current(), error, uptime().now))
       await sleep(POWER_PAUSE_MS)
     }
   }

@@ -1,4 +1,4 @@
-/** A server's calls to all other members while it shuts down (features/shutdown/core/calls.ts). */
+/** Calls all other members repeatedly while this server shuts down, as core/calls.ts decides. */
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ShutdownOrder, ShutdownRecord } from '../../core/shutdown/order.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -13,14 +13,14 @@ interface PeerCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
 export class PeerCalls {
   readonly #options: PeerCallsOptions
   readonly #callees = new Map<NodeId, Callee>()
-  /** One for each member, so that a dead one holds up no other. */
+  /** Each member has its own loop, so that an unreachable member does not delay the others. */
   readonly #loops = new Map<NodeId, ControllerLoop>()
 
   constructor(options: PeerCallsOptions) {
     this.#options = options
   }
 
-  /** Also begins to call the member if it is new. */
+  /** Returns what is known about a member, and starts calling the member if it is new. */
   of(id: NodeId): Callee {
     if (!this.#loops.has(id)) this.#loops.set(id, this.#call(id))
     return this.#last(id)
@@ -30,7 +30,7 @@ export class PeerCalls {
     this.#callees.set(id, afterOrderFrom(this.#last(id), order))
   }
 
-  /** The order has changed. */
+  /** Calls all members at once, because the order has changed. */
   callAgain(): void {
     for (const loop of this.#loops.values()) loop.wake()
   }

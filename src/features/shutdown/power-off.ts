@@ -1,23 +1,24 @@
-/** Powers this machine off. Its operating system stops Kubernetes, and what still runs in containers. */
+/** Powers off this machine. The operating system then stops Kubernetes and the remaining containers. */
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
 import { serviceManager } from '../../host/distribution/service/service.ts'
 
 export interface PowerSwitch {
-  /** Resolves before the machine goes down. @returns why it does not; null if it does */
+  /** Requests the power-off without waiting for it. Returns the error, or null if the request was accepted. */
   off(withinMs: number): Promise<string | null>
-  /** The machine stays on after all. */
+  /** Removes the temporary systemd timeouts after a failed shutdown. */
   undo(): Promise<void>
 }
 
 const COMMAND_MS = 20_000
-/** systemd's own default. A long timeout must not make it wait longer. */
+/** systemd's default stop timeout, which a long shutdown timeout must not extend. */
 const STOP_MAX_S = 90
 
 /**
- * systemd waits 90 s for each service that hangs, and as long again for the last processes, such as containerd's
- * shims. These give half of the time to the first, and a third to the second. Disks are unmounted in any case.
+ * Returns systemd drop-ins that bound the power-off. By default systemd waits 90 s for each hung service, and again for
+ * leftover processes such as containerd's shims. Services get half of the time, and leftover processes a third. Disks
+ * are unmounted in any case.
  */
 function timeLimits(withinMs: number): Readonly<Record<string, string>> {
   const seconds = (share: number): number => Math.max(1, Math.floor((withinMs * share) / 1_000))
@@ -46,7 +47,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
   }
   return {
     async off(withinMs) {
-      // Late is better than never.
+      // Power off even if the timeouts cannot be set.
       await limit(withinMs).catch(() => undefined)
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },

@@ -1,4 +1,5 @@
-/** This machine's part in `muster shutdown`: it keeps the record (core/shutdown/order.ts), and acts on its phase. */
+/** Runs `muster shutdown` on this machine: stores the record (core/shutdown/order.ts), and acts on its phase. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { aborted, isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
@@ -13,11 +14,11 @@ import {
   type ShutdownRecord,
   takeOrder,
 } from '../../core/shutdown/order.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { ComingBack } from './coming-back.ts'
 import { answerToCall, mayOrder } from './core/calls.ts'
+import type { RestartView } from './core/return.ts'
 import { areAllBack, shutdownProblems } from './core/return.ts'
 import type { ShutdownProgress, ShutdownReport } from './core/stages.ts'
 import { GoingDown, isServing, otherMembers } from './going-down.ts'
@@ -25,11 +26,11 @@ import type { ShutdownMachine } from './machine.ts'
 
 export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
 
-const GOING_LOOK_MS = 250
-const RETURNING_LOOK_MS = 2_000
-/** For the cordons in a restored backup. */
-const IDLE_LOOK_MS = 60_000
-/** After a shutdown all apps start at once. */
+const GOING_POLL_MS = 250
+const RETURNING_POLL_MS = 2_000
+/** The poll interval outside a shutdown. A restored backup may still contain a shutdown's cordons. */
+const IDLE_POLL_MS = 60_000
+/** App alerts stay suppressed for this long after a shutdown, because all apps start at once. */
 const APPS_START_MS = 5 * 60_000
 
 export class Shutdown {
@@ -39,10 +40,10 @@ export class Shutdown {
   #record: ShutdownRecord | null
   #going: GoingDown | null = null
   readonly #writes = new SerialQueue()
-  /** The status contains this part's problems, which therefore cannot ask for it. */
-  #seen: StatusDocument | null = null
+  /** The cluster as of the last pass. `problems` cannot call `status`, because the status includes these problems. */
+  #seen: RestartView | null = null
   #heldAt = Number.NEGATIVE_INFINITY
-  /** Resolves at the record's next change: the machine may be off a moment later. */
+  /** Resolves at the record's next change, so that progress is sent before the machine powers off. */
   #changed = Promise.withResolvers<void>()
 
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
@@ -59,7 +60,7 @@ export class Shutdown {
     })
   }
 
-  /** A person's order, which goes on whether or not anybody reads its progress. */
+  /** Starts a shutdown for an operator. It continues whether or not the returned progress is read. */
   begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
     const { id } = this.#machine
     const plan = this.#machine.plan()
@@ -79,7 +80,7 @@ export class Shutdown {
     return this.#follow(this.#goingDown())
   }
 
-  /** Another member's call. */
+  /** Handles another member's shutdown call. */
   answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
     const { plan, status, uptime } = this.#machine
     const isFromServer = mayOrder(plan(), from)
@@ -107,11 +108,11 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
-    // A machine that stood still may hear a server before its own loop wakes up.
+    // Expire the record first: after a stall, a call may arrive before this machine's own loop has run.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)
-    // The answer then tells of the next stage already.
+    // Advance now, so that the response already reports the next stage.
     if (record?.phase === 'going') this.#goingDown().step()
   }
 
@@ -122,12 +123,12 @@ export class Shutdown {
   async *#follow(going: GoingDown): AsyncGenerator<ShutdownProgress> {
     let last: ShutdownProgress | null = null
     for (;;) {
-      const isOver = going.isTold || going !== this.#going || this.#loop.stopped.aborted
+      const isOver = going.isPoweringOff || going !== this.#going || this.#loop.stopped.aborted
       const progress = going.progress()
       if (!isDeepStrictEqual(progress, last)) yield progress
       if (isOver) return
       last = progress
-      await Promise.race([sleep(GOING_LOOK_MS), this.#changed.promise])
+      await Promise.race([sleep(GOING_POLL_MS), this.#changed.promise])
     }
   }
 
@@ -154,7 +155,7 @@ export class Shutdown {
     void power.undo().catch(() => undefined)
   }
 
-  /** A disk that refuses is reported elsewhere, and must not keep the machine on. */
+  /** Saves the record. Write errors are reported elsewhere, and must not prevent the power-off. */
   #keep(record: ShutdownRecord): void {
     this.#writes
       .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
@@ -175,27 +176,27 @@ export class Shutdown {
   }
 
   async #pass(woken: AbortSignal): Promise<number> {
-    const { status, uptime } = this.#machine
+    const { status, members, uptime } = this.#machine
     this.#age()
     const record = this.#record
     if (record?.phase === 'going') {
       this.#goingDown().step()
-      return GOING_LOOK_MS
+      return GOING_POLL_MS
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
-    // An API that hangs must not delay a new order.
+    // A hanging Kubernetes API must not delay a new shutdown order.
     await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
-    this.#seen = status()
+    this.#seen = { cluster: status().cluster, nodes: members() }
     const isOver =
       !this.#back.areAppsStopped && areAllBack(record, this.#seen) && (await this.#back.isShutdownOver(woken))
     if (isOver && !woken.aborted) this.#change({ ...record, phase: 'over' })
-    return RETURNING_LOOK_MS
+    return RETURNING_POLL_MS
   }
 
   #restMs(): number {
     const hold = holdOf(this.#record)
-    if (hold === 'going') return GOING_LOOK_MS
-    return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_LOOK_MS : IDLE_LOOK_MS
+    if (hold === 'going') return GOING_POLL_MS
+    return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_POLL_MS : IDLE_POLL_MS
   }
 }

@@ -1,8 +1,8 @@
 /**
- * The loop of a controller: it reconciles, rests, and reconciles again, one pass at a time. Whoever has news
- * stores it where the pass reads it, and calls `wake`.
+ * Runs a controller's reconcile function in a loop, one pass at a time. To trigger a pass early, update the state that
+ * the pass reads, and call `wake`.
  *
- *     pass ──returns──▶ rest ──over, or woken──▶ pass …
+ *     pass ──returns──▶ sleep ──elapsed, or woken──▶ pass …
  *       └───throws────▶ onError says how long to back off
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,19 +10,17 @@ import { coalescedSleep } from './shared-timer.ts'
 
 export interface Controller {
   /**
+   * Runs one pass, and returns the finite delay until the next pass, in milliseconds.
    * @param woken is aborted by `wake` and by `stop`, so that a long pass can end early
-   * @returns how long nothing is due, in milliseconds; finite
    */
   reconcile(woken: AbortSignal): Promise<number>
   /**
-   * Gets what a pass threw, unless the pass was woken, which may be why it threw. Without this function an
-   * error is a bug, and ends the loop with a rejection.
-   *
-   * @param failures in a row and since the last `wake`, from 1
-   * @returns how long to wait before the retry, in milliseconds
+   * Handles an error from a pass, and returns the retry delay in milliseconds. Errors after a `wake` are ignored,
+   * because the abort may have caused them. Without this function, any error ends the loop with a rejection.
+   * @param failures the number of consecutive failures since the last `wake`, starting at 1
    */
   onError?(error: unknown, failures: number): number | Promise<number>
-  /** Rests use the shared timer: they cost less, may be half a second off, and keep no process alive. */
+  /** Sleeps on the shared timer, which is cheaper, may be half a second off, and does not keep the process alive. */
   readonly isCoalesced?: boolean
 }
 
@@ -32,7 +30,7 @@ export class ControllerLoop {
   #failures = 0
   readonly #ended: Promise<void>
 
-  /** The first pass begins once the caller's own code has run, and a promised controller is there. */
+  /** The first pass starts asynchronously, after the calling code has finished and the controller has resolved. */
   constructor(controller: Controller | Promise<Controller>) {
     this.#ended = this.#run(controller)
   }
@@ -41,13 +39,13 @@ export class ControllerLoop {
     return this.#stopping.signal
   }
 
-  /** Ends the rest. Any number of calls during a pass cause one more pass right after it. */
+  /** Starts the next pass now. Any number of calls during a pass cause exactly one more pass right after it. */
   wake(): void {
     this.#failures = 0
     this.#waking.abort()
   }
 
-  /** Resolves when the pass that is running has ended. No other begins. */
+  /** Stops the loop. Resolves when the running pass has ended. */
   stop(): Promise<void> {
     this.#stopping.abort()
     this.wake()
@@ -59,17 +57,17 @@ export class ControllerLoop {
     while (!this.stopped.aborted) {
       this.#waking = new AbortController()
       const { signal } = this.#waking
-      const restMs = await this.#pass(controller, signal)
-      if (controller.isCoalesced) await coalescedSleep(restMs, signal)
-      else await sleep(restMs, null, { signal }).catch(() => undefined)
+      const delayMs = await this.#pass(controller, signal)
+      if (controller.isCoalesced) await coalescedSleep(delayMs, signal)
+      else await sleep(delayMs, null, { signal }).catch(() => undefined)
     }
   }
 
   async #pass(controller: Controller, woken: AbortSignal): Promise<number> {
     try {
-      const restMs = await controller.reconcile(woken)
+      const delayMs = await controller.reconcile(woken)
       this.#failures = 0
-      return restMs
+      return delayMs
     } catch (error) {
       if (controller.onError === undefined) throw error
       if (woken.aborted) return 0

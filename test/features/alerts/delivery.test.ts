@@ -9,6 +9,7 @@ import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { eventually } from '../../eventually.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
@@ -84,6 +85,7 @@ function start(
   } = {},
 ): EventDelivery {
   const notices = startEventDelivery({
+    clock: SYSTEM_CLOCK,
     directory: at,
     status: () => cluster.status,
     outages: () => [],
@@ -98,7 +100,7 @@ function start(
     },
     log: () => undefined,
     onBug: (part) => cluster.bugs.push(part),
-    patience: { beginMs: 0, lookMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
+    timings: { beginMs: 0, pollMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
   })
   running.push(notices)
   return notices

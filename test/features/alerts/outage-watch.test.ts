@@ -35,6 +35,7 @@ class Servers {
     const directory = join(this.directory, node(n).name)
     mkdirSync(directory, { recursive: true })
     const notices = startEventDelivery({
+      clock: SYSTEM_CLOCK,
       directory,
       status,
       history: () => [],
@@ -42,13 +43,13 @@ class Servers {
       webhook: null,
       deliveredByOthers: async () => new Set(),
       log: () => undefined,
-      patience: { beginMs: 0, lookMs: 5 },
+      timings: { beginMs: 0, pollMs: 5 },
     })
     const watch = startOutageWatch({
       status,
       stored: notices.storedOutages,
       onBug: rethrow,
-      lookMs: 5,
+      pollMs: 5,
       members: () => membersIn(ready),
       clock: { ...SYSTEM_CLOCK, now: () => Date.UTC(2026, 0, 2) + 10_000 * this.looks },
       ask: async (id, { about }) => {

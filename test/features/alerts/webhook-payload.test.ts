@@ -13,6 +13,7 @@ import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { type EventDocument, webhookPayload } from '../../../src/features/alerts/webhook-payload.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
 type Answer = readonly [status: number, text: string]
@@ -79,6 +80,7 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
   const address = server.address()
   const port = typeof address === 'object' ? address?.port : 0
   const notices = startEventDelivery({
+    clock: SYSTEM_CLOCK,
     directory,
     status: readyStatus,
     history: historyOfThree,

@@ -8,6 +8,7 @@ import type { KubernetesKind } from '../../../src/core/base/settings.ts'
 import { contentOf } from '../../../src/features/apps/manifest-content.ts'
 import { ReadBack } from '../../../src/features/apps/read-back.ts'
 import { shownReason } from '../../../src/features/apps/refusals.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 
 const WRITTEN = new Date('2026-01-02T03:00:00.500Z')
@@ -34,7 +35,11 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
   }
   let now = 0
   const readBack = new ReadBack({
-    ...{ readObjects: manifestObjects, find: async () => path, now: () => now },
+    ...{
+      readObjects: manifestObjects,
+      find: async () => path,
+      clock: { ...SYSTEM_CLOCK, monotonic: () => now },
+    },
     placeOf: () => ({ path, owner: 'shop' }),
   })
   readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
@@ -44,7 +49,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
     isTouched: () => statSync(path).mtimeMs > WRITTEN.getTime() + 1,
     async at(seconds: number) {
       now = seconds * 1_000
-      await readBack.look({ kind, api: { request }, node: 'rack-1', isLeader: false })
+      await readBack.check({ kind, api: { request }, node: 'rack-1', isLeader: false })
       return readBack.states().map(({ state, reason }) => [state, reason])[0]
     },
   }

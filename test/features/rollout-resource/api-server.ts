@@ -84,6 +84,7 @@ class MemoryStore implements ObjectStore {
 export class ApiServerFake {
   readonly store = new MemoryStore()
   readonly #server: Server
+  readonly #watches = new Set<{ destroy(): unknown }>()
   readonly #ca: Pair
   readonly #admin: Pair
 
@@ -104,7 +105,9 @@ export class ApiServerFake {
     this.#server = createServer({ ...options, rejectUnauthorized: false }, async (request, response) => {
       let body = ''
       for await (const chunk of request) body += String(chunk)
-      const path = new URL(request.url ?? '/', 'https://server').pathname
+      const { pathname: path, searchParams } = new URL(request.url ?? '/', 'https://server')
+      if (searchParams.has('watch'))
+        this.#watches.add(response.on('close', () => this.#watches.delete(response)))
       await respond(response, await serveKubernetes(state, certified(request), request, path, body))
     })
   }
@@ -150,8 +153,8 @@ export class ApiServerFake {
     })
   }
 
-  /** Like a restart. */
-  breakConnections(): void {
-    this.#server.closeAllConnections()
+  /** Drops the connections of all watches. Other requests that happen to be in flight still complete. */
+  breakWatches(): void {
+    for (const watch of this.#watches) watch.destroy()
   }
 }

@@ -1,4 +1,5 @@
 /** The controller and its client of Kubernetes, over real TLS. */
+
 import { describe, expect, it, type TestContext } from 'vitest'
 import { until } from '../../../lab/machines/until.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
@@ -10,6 +11,7 @@ import {
   DEFINITIONS_PATH,
   ROLLOUTS_PATH,
 } from '../../../src/features/rollout-resource/resource-definition.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
 import { connectKubernetes } from '../../../src/host/distribution/kubernetes/api.ts'
 import type { CommandIssuer } from '../../../src/host/state/core-driver.ts'
@@ -73,6 +75,7 @@ function serverOf(
   const rollouts = startRolloutController({
     distribution: () => ({ kind: 'k3s', index: cluster.index }),
     status,
+    clock: SYSTEM_CLOCK,
     history: () => cluster.history,
     kubeconfig: async () => api.kubeconfig(),
     order: async (command, by) => cluster.order(command, by),
@@ -123,7 +126,7 @@ describe('a server that leads a Kubernetes', () => {
 
     cluster.leader = 'b'
     api.store.forget()
-    api.breakConnections()
+    api.breakWatches()
     cluster.rollout = cluster.rollout && { ...cluster.rollout, state: 'halted', reason: 'rack-1: died' }
     expect((await untilPhase(api, 'os', 'Halted')).status.message).toContain('rack-1: died')
     expect(cluster.orders).toHaveLength(1)
@@ -172,7 +175,7 @@ describe('a watch', () => {
     const { watch } = await listed(server, test)
     const events = watch()
     expect(await events.next()).toMatchObject(event('ADDED'))
-    server.breakConnections()
+    server.breakWatches()
     expect(await events.next()).toMatchObject({ done: true })
     expect(await Array.fromAsync(watch('/apis/none/v1/things'))).toEqual([])
     server.store.forget()

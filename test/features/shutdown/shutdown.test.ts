@@ -6,7 +6,7 @@ import type { StatusDocument } from '../../../src/core/status/status.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
 import { ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
-import { node, readyStatus } from '../../host/api/fixtures.ts'
+import { membersIn, node, readyStatus } from '../../host/api/fixtures.ts'
 
 interface Machine {
   readonly index: number
@@ -60,6 +60,7 @@ function startDaemon(machine: Machine): void {
   machine.daemon = new Shutdown(
     {
       status: () => statusOf(machine),
+      members: () => membersIn(statusOf(machine)),
       uptime,
       id: idOf(machine.index),
       plan: () =>

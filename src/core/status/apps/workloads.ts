@@ -7,6 +7,8 @@ import type { AppHealth } from '../health.ts'
 import type { StatusNode } from '../status.ts'
 import type { Volume } from './volumes.ts'
 
+type MemberLiveness = Pick<StatusNode, 'name' | 'role' | 'alive' | 'lastSeenMs' | 'serving'>
+
 export type Labels = Readonly<Record<string, string>>
 
 export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' | 'ready' | 'wanted'> {
@@ -156,14 +158,14 @@ export class WorkloadIndex {
   readonly #volumes: ReadonlyMap<string | null, Volume>
   readonly #labelled: ReadonlyMap<string, readonly Workload[]>
 
-  constructor(read: Workloads, members: readonly StatusNode[], wallMs: number) {
+  constructor(read: Workloads, members: readonly MemberLiveness[], wallMs: number) {
     const { pods = [], nodes = [], volumes = [] } = read.placement ?? {}
     this.read = read
     const servers = members.filter(({ role, alive }) => role === 'server' && alive)
     this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
     this.nodes = new Map(nodes.map((node) => [node.name, node]))
     // If only the muster daemon is down, the kubelet keeps renewing its lease and the pods keep running.
-    const hasKubelet = ({ name, lastSeenMs }: StatusNode): boolean => {
+    const hasKubelet = ({ name, lastSeenMs }: MemberLiveness): boolean => {
       const { isReady = false, renewedAt = null } = this.nodes.get(name) ?? {}
       const lastSeenAt = lastSeenMs === null ? 0 : wallMs - lastSeenMs
       return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
@@ -215,7 +217,7 @@ export class WorkloadIndex {
   }
 }
 
-export const isUnreachableMember = ({ role, alive }: StatusNode): boolean => role !== 'pending' && !alive
+export const isUnreachableMember = ({ role, alive }: MemberLiveness): boolean => role !== 'pending' && !alive
 
 const labelKeys = (namespace: string, labels: Labels): string[] =>
   Object.entries(labels).map(([key, value]) => `${namespace} ${key}=${value}`)

@@ -1,21 +1,18 @@
 /**
- * Keeps the images of the plan's archives on this machine, and deletes those that have left the plan. The files stay
- * in the content store, from which later machines get them.
+ * Imports the image archives in the plan into this machine's containerd, and deletes images that have left the plan.
+ * The archives stay in the content store, so that machines that join later can fetch them.
  */
+
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type AppArchive, sourcesOfImages } from '../../../core/kubernetes/app-archives.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
-import type { WriteLog } from '../../../host/base/log/log.ts'
-import type { Content } from '../../../host/downloads/content.ts'
+import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import type { Containerd, StoredImage } from './containerd.ts'
 
-export interface AppImagesOptions {
+export interface AppImagesOptions extends Pick<FeatureContext, 'content' | 'driver' | 'clock' | 'log'> {
   readonly architecture: string
-  readonly content: Pick<Content, 'ensure' | 'find' | 'keep'>
-  readonly log: WriteLog
-  plan(): { readonly archives?: readonly AppArchive[] | undefined } | null
   containerd(stopped: AbortSignal): Containerd | null
 }
 
@@ -23,30 +20,30 @@ const REASON_MAX = 300
 
 export const imageReportSchema = z.object({
   architecture: z.string().max(32),
-  /** The checksums of the archives for which nothing is left to do here. */
+  /** The checksums of the archives that this machine has imported or does not need. */
   ready: z.array(z.string().max(64)),
   faults: z.record(z.string().max(64), z.string().max(REASON_MAX)),
 })
 export type ImageReport = z.infer<typeof imageReportSchema>
 
-const LOOK_MS = 3_000
+const POLL_MS = 3_000
 const RETRY_MS = 20_000
-/** Somebody may have deleted an image. */
+/** The interval for rechecking imported images, in case one was deleted by hand. */
 const AGAIN_MS = 10 * 60_000
 
 export class AppImages {
   readonly #options: AppImagesOptions
   readonly #loop: ControllerLoop
-  /** These three go by the archive's checksum. */
+  /** The running downloads. Like the errors below, they are keyed by the archive's checksum. */
   readonly #fetches = new Map<string, AbortController>()
-  readonly #faults = new Map<string, string>()
+  readonly #errors = new Map<string, string>()
   #ready: string[] = []
   #done = { of: '', until: 0 }
 
   constructor(options: AppImagesOptions) {
     this.#options = options
     this.#loop = new ControllerLoop({
-      reconcile: () => this.#look().then(() => LOOK_MS),
+      reconcile: () => this.#reconcile().then(() => POLL_MS),
       onError: (error, failures) => {
         options.log(failures === 10 ? 'warn' : 'debug', 'app.images-unread', { message: errorText(error) })
         return RETRY_MS
@@ -59,16 +56,17 @@ export class AppImages {
     return {
       architecture: this.#options.architecture,
       ready: this.#ready,
-      faults: Object.fromEntries(this.#faults),
+      faults: Object.fromEntries(this.#errors),
     }
   }
 
   problems(): HostProblem[] {
-    const failing = this.#options.plan()?.archives?.filter(({ sha256 }) => this.#faults.has(sha256)) ?? []
+    const failing =
+      this.#options.driver.plan()?.archives?.filter(({ sha256 }) => this.#errors.has(sha256)) ?? []
     return failing.slice(0, 1).map(({ app, images, sha256 }) => ({
       code: `app.no-image.${app}`,
       severity: 'warning',
-      message: `this machine lacks the image ${images[0]} of ${app}: ${this.#faults.get(sha256)}`,
+      message: `this machine lacks the image ${images[0]} of ${app}: ${this.#errors.get(sha256)}`,
       hint: `muster keeps trying; if the file is lost or damaged, save it again and run \`muster app apply FILE --name ${app} --image ARCHIVE\``,
     }))
   }
@@ -78,20 +76,20 @@ export class AppImages {
     for (const fetch of this.#fetches.values()) fetch.abort()
   }
 
-  async #look(): Promise<void> {
-    const { plan, content, architecture } = this.#options
-    const planned = plan()
+  async #reconcile(): Promise<void> {
+    const { driver, content, clock, architecture } = this.#options
+    const planned = driver.plan()
     if (planned === null) return
     const { archives = [] } = planned
     // A cluster that never had an archive has nothing to delete.
     const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
     const sums = archives.map(({ sha256 }) => sha256)
     const of = [containerd !== null, ...sums].join()
-    if (of === this.#done.of && performance.now() < this.#done.until) return
-    const done = { of, until: performance.now() + RETRY_MS }
+    if (of === this.#done.of && clock.monotonic() < this.#done.until) return
+    const done = { of, until: clock.monotonic() + RETRY_MS }
     this.#done = done
     for (const [sha256, fetch] of this.#fetches) if (!sums.includes(sha256)) fetch.abort()
-    for (const sha256 of this.#faults.keys()) if (!sums.includes(sha256)) this.#faults.delete(sha256)
+    for (const sha256 of this.#errors.keys()) if (!sums.includes(sha256)) this.#errors.delete(sha256)
     await content.keep(sums, 'apps')
 
     const sources = sourcesOfImages(archives, architecture)
@@ -101,7 +99,7 @@ export class AppImages {
       if (names.length === 0 || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
     }
     this.#ready = ready
-    for (const sha256 of ready) this.#faults.delete(sha256)
+    for (const sha256 of ready) this.#errors.delete(sha256)
     const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
     if (isTidy && ready.length === sums.length) done.until += AGAIN_MS
   }
@@ -122,12 +120,12 @@ export class AppImages {
       this.#options.log('info', 'app.images-imported', { app, images: names.join() })
       return true
     } catch (error) {
-      this.#noteFault(sha256, errorText(error))
+      this.#setError(sha256, errorText(error))
       return false
     }
   }
 
-  /** Beside the loop, so that a file that nobody has holds up no other. */
+  /** Downloads an archive in the background, so that an unavailable archive does not block the others. */
   #fetch({ sha256, size, app }: AppArchive): void {
     if (this.#fetches.has(sha256)) return
     const fetch = new AbortController()
@@ -137,7 +135,7 @@ export class AppImages {
         { name: `images of ${app}`, sha256, size, url: null },
         {
           signal: fetch.signal,
-          progress: ({ problem }) => this.#noteFault(sha256, problem?.message ?? null),
+          progress: ({ problem }) => this.#setError(sha256, problem?.message ?? null),
         },
       )
       .then(
@@ -145,29 +143,27 @@ export class AppImages {
           this.#done = { of: '', until: 0 }
           this.#loop.wake()
         },
-        (error: unknown) => this.#noteFault(sha256, fetch.signal.aborted ? null : errorText(error)),
+        (error: unknown) => this.#setError(sha256, fetch.signal.aborted ? null : errorText(error)),
       )
       .finally(() => this.#fetches.delete(sha256))
   }
 
-  #noteFault(sha256: string, why: string | null): void {
-    if (why === null) this.#faults.delete(sha256)
-    else this.#faults.set(sha256, why.slice(0, REASON_MAX))
+  #setError(sha256: string, why: string | null): void {
+    if (why === null) this.#errors.delete(sha256)
+    else this.#errors.set(sha256, why.slice(0, REASON_MAX))
   }
 
-  /** The pods of a former version run on if the new one does not start, and need their image. @returns whether all are gone */
+  /** Deletes unwanted images, except those that containers still use. Returns whether all were deleted. */
   async #removeOthers(containerd: Containerd, wanted: ReadonlySet<string>): Promise<boolean> {
     const stored = await containerd.images()
     const left = stored.filter((one) => one.archive !== null && !isId(one) && !wanted.has(one.name))
     if (left.length === 0) return true
     const used = await containerd.used()
-    const namesakes = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
-    const free = left.filter((image) => namesakes(image).every(({ name }) => !used.has(name)))
+    const aliases = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
+    const free = left.filter((image) => aliases(image).every(({ name }) => !used.has(name)))
     const ids = stored.filter(
       (id) =>
-        isId(id) &&
-        namesakes(id).length > 1 &&
-        namesakes(id).every((one) => one === id || free.includes(one)),
+        isId(id) && aliases(id).length > 1 && aliases(id).every((one) => one === id || free.includes(one)),
     )
     if (free.length > 0) await containerd.remove([...ids, ...free].map(({ name }) => name))
     for (const { name } of free) this.#options.log('info', 'app.image-removed', { name })
@@ -175,5 +171,5 @@ export class AppImages {
   }
 }
 
-/** For Kubernetes, containerd also lists each image by its ID, which would keep the layers. */
+/** The CRI plugin also lists each image under its ID. That entry keeps the layers unless it is deleted too. */
 const isId = ({ name }: StoredImage): boolean => name.startsWith('sha256:')

@@ -1,6 +1,6 @@
 /**
- * The images in the containerd of k3s or k0s, by its `ctr`. Their own folder of archives would not do: it needs a second
- * copy of each file, is imported again at each start, reports no failure, and never lets an image go.
+ * Manages images in the containerd of k3s or k0s through `ctr`. Their auto-import directory is unsuitable: it needs a
+ * second copy of each file, is imported again at each start, reports no failures, and never releases an image.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,13 +11,13 @@ import { runProgram } from '../../../host/base/run-program.ts'
 export interface StoredImage {
   readonly name: string
   readonly digest: string
-  /** The checksum of the archive that muster took it from. */
+  /** The checksum of the archive from which muster imported the image, or null for other images. */
   readonly archive: string | null
 }
 
 export interface Containerd {
   images(): Promise<StoredImage[]>
-  /** The names of the images of all containers, also of those that have ended. */
+  /** Returns the image names of all containers, including exited containers. */
   used(): Promise<Set<string>>
   import(path: string, archive: Archive): Promise<void>
   remove(names: readonly string[]): Promise<void>
@@ -25,19 +25,19 @@ export interface Containerd {
 
 const SOCKETS = { k3s: '/run/k3s/containerd/containerd.sock', k0s: '/run/k0s/containerd.sock' } as const
 const ARCHIVE = 'muster.dev/archive'
-/** Or the kubelet would delete an image that no pod uses here yet. */
+/** This label keeps the kubelet from garbage-collecting an image that no pod uses yet. */
 const PINNED = 'io.cri-containerd.pinned=pinned'
-/** For gigabytes on an SD card. */
+/** The timeout of `ctr` allows for importing gigabytes onto an SD card. */
 const TIMEOUT_MS = 3_600_000
 
 export interface ProgramPlace {
   readonly kind: KubernetesKind
   readonly data: string
-  /** Where the program may be, if it is not on the PATH. */
+  /** The paths of the k3s or k0s binary to try before searching PATH. */
   readonly binaries: readonly string[]
 }
 
-/** Returns null while no containerd has started here. */
+/** Returns a client for this machine's containerd, or null if containerd has not started. */
 export function localContainerd(
   { kind, data, binaries }: ProgramPlace,
   signal: AbortSignal,
@@ -63,7 +63,7 @@ export function localContainerd(
       })),
     used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
     async import(path, { sha256, images }) {
-      // The first pod has it unpacked, with the right snapshotter, and synced (power-cut/synced-images.ts).
+      // The first pod unpacks the image with the right snapshotter, and syncs it (power-cut/synced-images.ts).
       await ctr('images', 'import', '--no-unpack', path)
       for (const name of images) await ctr('images', 'label', name, PINNED, `${ARCHIVE}=${sha256}`)
     },

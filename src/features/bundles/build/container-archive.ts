@@ -12,7 +12,7 @@ import {
 } from '../../../host/os/images/oci.ts'
 import type { ImageBlobs } from '../../../host/os/images/registry/blobs.ts'
 
-/** The same image always gives the same file. */
+/** Fixed metadata makes the archive reproducible. */
 const SAME = { mtime: new Date(0), mode: 0o644 }
 
 export async function archiveContainer(

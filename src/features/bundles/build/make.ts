@@ -1,4 +1,4 @@
-/** Makes a bundle. Its parts stay in a folder beside it until it is complete, so a retry continues. */
+/** Builds a bundle. Downloads are kept in a directory next to the output until it is complete, so a retry resumes. */
 import { createWriteStream } from 'node:fs'
 import { access, mkdir, realpath, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -20,7 +20,7 @@ import type { BundlePart, PartSource } from './parts.ts'
 
 export interface MakeBundleOptions {
   readonly output: string
-  /** People may have put files here. */
+  /** The directories that are searched for a file before it is downloaded. */
   readonly folders: readonly string[]
   readonly origin: OriginOptions
   readonly registries: ReadonlyMap<string, RegistrySettings>
@@ -28,13 +28,13 @@ export interface MakeBundleOptions {
   readonly now: () => Date
   onProgress(part: BundlePart, bytes: number, size: number | null): void
   onPart(part: BundlePart, size: number): void
-  /** The other parts are still downloaded. */
-  onError(part: BundlePart, fault: Fault): void
+  /** Reports a part that failed. The other parts are still downloaded. */
+  onError(part: BundlePart, failure: PartError): void
 }
 
-type Fault = Pick<ContentError, 'message' | 'hint'>
+type PartError = Pick<ContentError, 'message' | 'hint'>
 
-interface Got {
+interface LocalFile {
   readonly path: string
   readonly sha256: string
   readonly size: number
@@ -48,10 +48,10 @@ export async function makeBundle(
   const { output, signal, now } = options
   const at = now().toISOString()
   // Reject invalid names before the downloads.
-  listed(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
+  manifestOf(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
   await refuseExisting(output)
   const work = `${output}.parts`
-  const got = new Map<BundlePart, Got>()
+  const got = new Map<BundlePart, LocalFile>()
   const missing: string[] = []
   await storing(`cannot write beside ${output}`, () => mkdir(work, { recursive: true }))
   const content = await storing(`cannot write in ${work}`, () =>
@@ -66,7 +66,7 @@ export async function makeBundle(
   try {
     for (const part of parts) {
       try {
-        const file = await had(part, { ...options, work, content })
+        const file = await obtain(part, { ...options, work, content })
         got.set(part, file)
         options.onPart(part, file.size)
       } catch (error) {
@@ -83,7 +83,7 @@ export async function makeBundle(
     const what = missing.length === 1 ? 'is missing' : 'are missing'
     throw new ContentError('MUSTER_E_CONTENT_ORIGIN', `${missing.join(', ')} ${what}`, AGAIN)
   }
-  const manifest = listed(got, { at, ...head })
+  const manifest = manifestOf(got, { at, ...head })
   const paths = new Map([...got.values()].map(({ sha256, path }) => [sha256, path]))
   await storing(`cannot write ${output}`, () => write(manifest, paths, output, signal))
   await rm(work, { recursive: true, force: true })
@@ -92,8 +92,8 @@ export async function makeBundle(
 
 const UNKNOWN = { sha256: '0'.repeat(64), size: 0 }
 
-function listed(
-  got: ReadonlyMap<BundlePart, Pick<Got, 'sha256' | 'size'>>,
+function manifestOf(
+  got: ReadonlyMap<BundlePart, Pick<LocalFile, 'sha256' | 'size'>>,
   head: Pick<BundleManifest, 'at' | 'network' | 'distribution'>,
 ): BundleManifest {
   const all = [...got].map(([part, { sha256, size }]) => {
@@ -123,24 +123,24 @@ function listed(
 
 const AGAIN = 'fix that, then run the same command again: it continues with the files that it already has'
 
-interface Surroundings extends MakeBundleOptions {
+interface BuildContext extends MakeBundleOptions {
   readonly work: string
   readonly content: Content
 }
 
-async function had(part: BundlePart, options: Surroundings): Promise<Got> {
+async function obtain(part: BundlePart, options: BuildContext): Promise<LocalFile> {
   const { from } = part
   switch (from.kind) {
     case 'path':
-      return await measured(from.path)
+      return await measure(from.path)
     case 'installed': {
       const path = join(options.work, part.file)
       const name = part.file.replace(/\.tar\.gz$/, '')
       await storing(`cannot write ${path}`, () => packInstalled(from.prefix, name, path, options.signal))
-      return await measured(path)
+      return await measure(path)
     }
     case 'known':
-      return (await beside(from, options)) ?? (await fetched(part, from, options))
+      return (await findLocally(from, options)) ?? (await download(part, from, options))
     case 'registry': {
       const { work, registries, origin, signal } = options
       const { reference, architectures } = from
@@ -148,27 +148,34 @@ async function had(part: BundlePart, options: Surroundings): Promise<Got> {
       const blobs = registryBlobs({ reference, registries, work: layers, env: origin.env, signal })
       const path = join(work, part.file)
       await storing(`cannot write ${path}`, () => archiveContainer(blobs, architectures, path, signal))
-      return await measured(path)
+      return await measure(path)
     }
   }
 }
 
 type Known = Extract<PartSource, { kind: 'known' }>
 
-async function beside({ sha256, names }: Known, { folders }: MakeBundleOptions): Promise<Got | null> {
+async function findLocally(
+  { sha256, names }: Known,
+  { folders }: MakeBundleOptions,
+): Promise<LocalFile | null> {
   for (const path of folders.flatMap((folder) => names.map((name) => join(folder, name)))) {
-    const found = (await stat(path).catch(() => null))?.isFile() ? await measured(path) : null
+    const found = (await stat(path).catch(() => null))?.isFile() ? await measure(path) : null
     if (found?.sha256 === sha256) return found
   }
   return null
 }
 
-async function fetched(part: BundlePart, { sha256, url, names }: Known, options: Surroundings): Promise<Got> {
+async function download(
+  part: BundlePart,
+  { sha256, url, names }: Known,
+  options: BuildContext,
+): Promise<LocalFile> {
   const { content, folders, signal } = options
   if (url === null) {
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
-      `the configuration has no address for ${part.name}, and no file with its checksum is in ${folders.join(' or ')}`,
+      `the configuration has no URL for ${part.name}, and no file with its checksum is in ${folders.join(' or ')}`,
       `put it there as ${names[0]}, or name the folder with --from`,
     )
   }
@@ -177,7 +184,7 @@ async function fetched(part: BundlePart, { sha256, url, names }: Known, options:
     { sha256, size: null, url, name: part.name.slice(0, 128) },
     {
       signal: AbortSignal.any([signal, abort.signal]),
-      // A daemon would retry for ever, but here a person is waiting.
+      // Fail at the first problem, because the content store would retry forever while the user waits.
       progress: ({ bytes, size, problem }) => {
         if (problem === null) options.onProgress(part, bytes, size)
         else abort.abort(new ContentError(problem.code, problem.message, AGAIN))
@@ -187,8 +194,8 @@ async function fetched(part: BundlePart, { sha256, url, names }: Known, options:
   return { path, sha256, size: (await stat(path)).size }
 }
 
-/** The archive would store a symbolic link as such. */
-async function measured(given: string): Promise<Got> {
+/** Returns a file's checksum and size. Symlinks are resolved, because tar would store the link itself. */
+async function measure(given: string): Promise<LocalFile> {
   try {
     const path = await realpath(given)
     const found = await stat(path)
@@ -243,12 +250,12 @@ async function write(
   }
 }
 
-async function storing<T>(what: string, act: () => Promise<T>): Promise<T> {
+async function storing<T>(what: string, run: () => Promise<T>): Promise<T> {
   try {
-    return await act()
+    return await run()
   } catch (error) {
     const isOfDisk = error instanceof Error && 'syscall' in error
-    const fault = isOfDisk ? diskError(error, what) : error
-    throw fault instanceof ContentError ? new ContentError(fault.code, fault.message, AGAIN) : fault
+    const failure = isOfDisk ? diskError(error, what) : error
+    throw failure instanceof ContentError ? new ContentError(failure.code, failure.message, AGAIN) : failure
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Adds muster itself to a bundle: this release's packages beside the configuration or, for this computer's
- * architecture, what is installed here.
+ * Adds muster itself to a bundle. It uses this release's packages if they are next to the configuration, and otherwise
+ * packs the local installation if the architecture matches.
  */
 
 import { createWriteStream, existsSync } from 'node:fs'
@@ -13,7 +13,7 @@ import { ownArchitecture } from '../../../host/distribution/kubernetes/program/e
 import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
-/** Go's words, and those in our tarballs' names. */
+/** Maps GOARCH names to the architecture names of muster's tarballs. */
 const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 
 export interface PackageSearch {
@@ -71,15 +71,15 @@ export async function packInstalled(
 ): Promise<void> {
   const sources: TarSource[] = []
   for await (const entry of glob(INSTALLED, { cwd: prefix, withFileTypes: true })) {
-    // No directories: unpacking would change owner and mode of /usr/local/bin and others.
+    // Omit directories, because unpacking them would change the owner and mode of directories such as /usr/local/bin.
     if (!entry.isFile()) continue
     const source = join(entry.parentPath, entry.name)
     const target = join(name, source.slice(prefix.length + 1))
-    // Root will run these, whoever unpacked them here.
+    // Make root the owner, because root runs these files on the target machine.
     sources.push({ type: 'file', source, target, uid: 0, gid: 0 })
   }
   sources.sort((a, b) => (a.target < b.target ? -1 : 1))
-  // It is mostly Node, where higher levels save little.
+  // Use a low compression level: most of the data is the Node binary, on which higher levels save little.
   await pipeline(packTar(sources, { concurrency: 1 }), createGzip({ level: 3 }), createWriteStream(path), {
     signal,
   })

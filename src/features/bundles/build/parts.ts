@@ -1,4 +1,4 @@
-/** What goes into a bundle: the configuration's files, and operating systems that a person names. */
+/** Lists the parts of a bundle: the files in the configuration, and the OS images that the user names. */
 import { posix } from 'node:path'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
@@ -15,7 +15,7 @@ export interface BundlePart extends Pick<BundledFile, 'what' | 'name' | 'arch' |
 }
 
 export type PartSource =
-  /** `names`: what it may be called beside the configuration. */
+  /** A file with a known checksum. `names` lists the file names to look for locally. */
   | {
       readonly kind: 'known'
       readonly sha256: string
@@ -32,11 +32,11 @@ export type PartSource =
 
 export interface PlannedBundle {
   readonly parts: readonly BundlePart[]
-  /** What the configuration does not name. */
+  /** Warnings about files that the bundle will lack, because the configuration does not name them. */
   readonly remarks: readonly string[]
 }
 
-/** @param architectures empty: all in the configuration */
+/** @param architectures the architectures to include; empty means all those in the configuration */
 export function partsOf(
   { distribution: kind, k3s }: ClusterSettings,
   etcd: EtcdArchives,
@@ -86,7 +86,7 @@ export function partsOf(
         from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileOf(url)])] },
       }),
     ),
-    // Manifests without a URL are in the configuration, or beside it.
+    // Manifests without a URL are not bundled, because they are distributed with the configuration.
     ...manifests.flatMap(({ name, sha256, url }): BundlePart[] =>
       url === null
         ? []
@@ -129,7 +129,7 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
   return { parts, remarks }
 }
 
-/** For container images. */
+/** Returns the default architectures for container images: those in the configuration, or else this computer's. */
 export function architecturesOf({ k3s }: ClusterSettings, etcd: EtcdArchives): readonly string[] {
   const named = (k3s?.artefacts ?? etcd).map(({ arch }) => arch)
   return named.length > 0 ? named : [platformArchitecture()]
@@ -145,7 +145,7 @@ const unnamed = (kind: string, artefacts: Artefacts, architectures: readonly str
     .filter((arch) => artefacts.length > 0 && !artefacts.some((each) => each.arch === arch))
     .map((arch) => `${kind} for ${arch} is missing: distribution.download does not name it`)
 
-/** Takes what `muster upgrade` takes, or a local path. */
+/** Parses an OS image argument, which is a local path or any form that `muster upgrade` accepts. */
 export function systemPart(word: string, architectures: readonly string[]): BundlePart | null {
   const image = imageOf(word, null)
   if (image !== null && image.source !== null) {
@@ -183,7 +183,7 @@ export function systemPart(word: string, architectures: readonly string[]): Bund
   return { what, name, arch: null, source: null, file: name, from: { kind: 'path', path } }
 }
 
-/** Whoever finds the USB stick can read it, and a signed URL opens the door. */
+/** Removes credentials and signatures from a URL, because anyone who finds the USB stick can read the bundle. */
 const sourceOf = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
 
 const fileOf = (url: string): string => {
@@ -195,6 +195,6 @@ const fileOf = (url: string): string => {
   }
 }
 
-/** Valid on any file system. */
+/** Converts a name into a file name that is valid on any file system. */
 const safe = (name: string): string =>
   name.replaceAll(/[^A-Za-z0-9._+-]/g, '_').replace(/^[^A-Za-z0-9]+/, '') || 'os'

@@ -1,21 +1,21 @@
 /**
- * The leader has the images of apps that may move pulled beforehand, by a pod that starts no program. So the kubelet
- * pulls as it would for the app, with its mirrors and its pull secrets, and deletes the image again if the disk fills.
+ * Decides which images to pre-pull onto machines that an app may fail over to. The leader creates a pod that runs no
+ * program, so the kubelet uses the app's mirrors and pull secrets, and can delete the image if the disk fills.
  *
- * k3s' own lists of images would not do: they know no pull secrets, pin their images, and are pulled at each start.
+ * k3s' own image lists are unsuitable: they support no pull secrets, pin their images, and are pulled at each start.
  */
 import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { MachineHealth } from '../../../core/status/health.ts'
 
 export const PULL_POD = 'muster-image-pull'
-/** For some gigabytes on a slow line. */
+/** The timeout of a pull allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_MS = 60 * 60_000
-/** The kubelet deletes unused images from 85 % on. */
+/** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */
 const DISK_USED_MAX = 0.7
 
-/** By machine and image: when it was tried last. */
+/** The time of the last pull attempt, keyed by machine and image. */
 export type TriedPulls = ReadonlyMap<string, number>
 
 export type PullAction =
@@ -24,8 +24,8 @@ export type PullAction =
   | { readonly kind: 'end'; readonly pod: AppPod }
 
 /**
- * One image of the cluster is pulled at a time, which leaves the line to the shop.
- * @param mayPull false ends a pull that is under way
+ * Chooses the next action. The cluster pulls one image at a time, so that pulls do not saturate the uplink.
+ * @param mayPull false also cancels a running pull
  */
 export function nextPull(
   before: TriedPulls,

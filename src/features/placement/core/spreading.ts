@@ -1,6 +1,7 @@
 /**
- * Kubernetes never moves a pod that runs, so after two faults all replicas of an app may be on one machine. The
- * leader then evicts one of them, and the scheduler places the new one. One pod of the cluster moves at a time.
+ * Decides which pod to evict when all replicas of an app are on one machine. That can happen after two failures,
+ * because Kubernetes never moves a running pod. The leader evicts one pod at a time, and the scheduler places the new
+ * pod.
  *
  *     crowded for a minute ─▶ evict ─▶ the new pod is ready ─▶ elsewhere: done
  *                                                           └▶ on the same machine: give up
@@ -11,27 +12,27 @@ import { machinesInTurn } from '../../../core/status/cluster-events.ts'
 import { isKubernetesOwn } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
-/** The other machine must have been usable for this long: its cable may still be loose. */
+/** Another machine must have been available for this long before a pod is evicted, in case it is flapping. */
 const STEADY_MS = 60_000
-/** A pod that does not start holds up the other apps for no longer than this. */
+/** The longest time that a replacement pod which does not start can delay evictions for other apps. */
 const MOVE_MS = 2 * 60_000
 
 export interface SpreadState {
-  /** By app: since when it could be spread. */
+  /** The time since which each app has been on one machine although it could be spread. */
   readonly crowded: ReadonlyMap<string, number>
-  /** By app: the evictions whose outcome is not known yet. */
+  /** The evictions whose outcome is not known yet, keyed by app. */
   readonly moves: ReadonlyMap<string, { readonly pod: AppPod; readonly at: number }>
 }
 
 export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map() }
 
 export interface SpreadAction {
-  /** To give up is to note that on the pod, where the next leader and `muster status` find it. */
+  /** `give-up` annotates the pod as not movable, for the next leader and for `muster status`. */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
 }
 
-/** Rollouts and restores move pods themselves. */
+/** Whether no rollout or restore is running. Both move pods themselves, so spreading waits for them. */
 export const isCalm = (status: StatusDocument): boolean =>
   machinesInTurn(status).length === 0 &&
   status.restore === undefined &&
@@ -53,7 +54,7 @@ export function spreadApps(
     const [pod] = serving.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
     const move = before.moves.get(key)
-    // A pod that still serves was not evicted, because its budget did not allow that.
+    // If the pod is still serving, its PodDisruptionBudget has blocked the eviction.
     const hasLeft = move !== undefined && serving.every(({ uid }) => uid !== move.pod.uid)
     if (hasLeft && crowding.cause === 'short') moves.set(key, move)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue
@@ -62,7 +63,7 @@ export function spreadApps(
     crowded.set(key, since)
     if (now - since >= STEADY_MS) due.push({ key, pod, since })
   }
-  // All apps need DNS and the Ingress.
+  // On a tie, system pods go first, because all apps depend on DNS and the ingress controller.
   const [next] = due.sort(
     (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
   )
@@ -74,7 +75,7 @@ export function spreadApps(
   return { state: { crowded, moves }, actions }
 }
 
-/** Whether the next look is worth taking soon. */
+/** Whether an eviction is running or due, so that the next check should come soon. */
 export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
   [...moves.values()].some(({ at }) => now - at < MOVE_MS) ||
   [...crowded.values()].some((since) => now - since >= STEADY_MS)

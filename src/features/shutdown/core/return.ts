@@ -1,35 +1,39 @@
-/** After a shutdown: when the apps start again, when all is as usual, and what people read until then. */
+/** Decides when the apps start again after a shutdown and when the restart is complete, and reports its problems. */
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { RETURN_MS, type ShutdownRecord } from '../../../core/shutdown/order.ts'
-import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
+import type { StatusNode } from '../../../core/status/status.ts'
 
-/** By then Kubernetes knows that a missing machine is not ready, and gives it no pods. */
+/** How long apps wait for missing machines. By then their Nodes are NotReady, and get no pods. */
 export const APPS_WAIT_MS = 2 * 60_000
 
-const isBack = ({ alive, stage }: StatusNode): boolean => alive && stage === 'ready'
+type Member = Pick<StatusNode, 'id' | 'name' | 'alive' | 'stage'>
 
-const missing = ({ expected }: ShutdownRecord, { nodes }: StatusDocument): string[] =>
+export interface RestartView {
+  readonly nodes: readonly Member[]
+  readonly cluster: { readonly leader: string | null }
+}
+
+const isBack = ({ alive, stage }: Member): boolean => alive && stage === 'ready'
+
+const missing = ({ expected }: ShutdownRecord, { nodes }: RestartView): string[] =>
   nodes.filter((node) => expected.includes(node.id) && !isBack(node)).map(({ name }) => name)
 
-export const areAllBack = (record: ShutdownRecord, status: StatusDocument): boolean =>
+export const areAllBack = (record: ShutdownRecord, status: RestartView): boolean =>
   status.cluster.leader !== null && missing(record, status).length === 0
 
 /**
- * All Nodes are uncordoned together, or the first machine to boot would get every pod.
- * @param awaited names of the machines that were on
- * @param waitedMs since this server's Kubernetes has answered
+ * Whether to uncordon the Nodes. They are uncordoned together, or the first machine to boot would get every pod.
+ * @param awaited the names of the machines that took part in the shutdown
+ * @param waitedMs the time since this server first saw the cordons
  */
 export const mayStartApps = (
   awaited: readonly string[],
-  { nodes }: StatusDocument,
+  { nodes }: Pick<RestartView, 'nodes'>,
   waitedMs: number,
 ): boolean => waitedMs >= APPS_WAIT_MS || nodes.every((node) => !awaited.includes(node.name) || isBack(node))
 
-export function shutdownProblems(
-  record: ShutdownRecord | null,
-  status: StatusDocument | null,
-): HostProblem[] {
+export function shutdownProblems(record: ShutdownRecord | null, status: RestartView | null): HostProblem[] {
   if (record === null || record.phase === 'over') return []
   if (record.phase === 'going')
     return [
@@ -60,7 +64,7 @@ export function shutdownProblems(
       message: `the cluster is starting after a shutdown${names.length === 0 ? '' : `, and waits for ${joinNames(names)}`}`,
       hint:
         off?.length === 0
-          ? 'all machines are on, and nothing need be done: a start can take a few minutes'
+          ? 'all machines are on, and no action is needed: a start can take a few minutes'
           : `power on ${off === undefined ? 'the other machines' : joinNames(off)}; ${RETURN_MS / 60_000} minutes after this one started, those that are missing count as lost`,
     },
   ]

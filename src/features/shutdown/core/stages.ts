@@ -1,6 +1,6 @@
 /**
- * How far a shutdown is. It has no leader: each server decides from what the others answer, and takes over a later
- * stage from any of them. A stage ends when its work is done, or its share of the time is over.
+ * Decides the stage of a shutdown. There is no leader: each server decides from the other members' responses, and
+ * adopts a later stage from any server. A stage ends when its work is done or its share of the timeout has passed.
  *
  *     announce ─▶ apps ─▶ agents ─▶ backup ─▶ servers ─▶ off
  */
@@ -17,31 +17,31 @@ import {
 } from '../../../core/shutdown/order.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
-/** Of the timeout. The last quarter is for the servers' operating systems. */
+/** When each stage ends, as a fraction of the timeout. The last quarter is for the servers' OS to power off. */
 const ENDS = { announce: 0.1, apps: 0.4, agents: 0.55, backup: 0.7, servers: 0.75, off: 1 } as const
-/** With less time left no backup begins. */
+/** The backup is skipped if less than this time is left for it. */
 const BACKUP_MIN_MS = 5_000
 
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
   until - timeoutMs * (1 - ENDS[stage])
 
-/** A member's answer, with or without an order. */
+/** A member's response to a shutdown call, whether or not the call carried an order. */
 export const shutdownReportSchema = z.object({
   boot: z.string().max(64),
   now: z.number(),
-  /** Null unless it is going down. */
+  /** Null unless the member is shutting down. */
   stage: stageSchema.nullable(),
-  /** It can stop the apps, and make a backup. */
+  /** True if the member is a healthy server, which can stop the apps and save a backup. */
   isServing: z.boolean(),
-  /** Why it did not take the order, or did not power off. */
+  /** Why the member refused the order, or failed to power off. */
   stays: z.string().max(WARNING_MAX).nullable(),
 })
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
 
 export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 'alive'> {
-  /** To the last question. */
+  /** Whether the member responded to the last call. */
   readonly answer: 'awaited' | 'given' | 'none'
-  /** The last that it said. */
+  /** The member's most recent report. */
   readonly said: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
 }
 
@@ -52,11 +52,11 @@ export interface ShutdownView {
   readonly hasDatastore: boolean
 }
 
-/** Only a daemon of release 15 says `older`. @until 15 */
+/** A member's state during a shutdown. `silent` means unreachable. Only release 15 reports `older`. @until 15 */
 export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
 type PeerState = z.infer<typeof peerStateSchema>
 
-/** A busy machine may miss a question. It counts as gone only if the cluster does not hear it either. */
+/** A member counts as down only if both calls and heartbeats fail, because a busy machine may miss a call. */
 export function stateOfPeer({ answer, said, alive }: ShutdownPeer): PeerState {
   if (said?.stays != null) return 'stays'
   const hasOrder = said?.stage != null
@@ -69,14 +69,14 @@ const isAwaited = (peer: ShutdownPeer): boolean => ['on', 'going'].includes(stat
 const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
   peers.filter(({ role }) => role === 'server')
 
-/** A datastore that is only electing a leader is waited for. */
+/** Whether a majority of the servers is up. Datastore health is ignored, so that an election is waited for. */
 function hasQuorum(view: ShutdownView): boolean {
   const others = otherServers(view)
   const up = others.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
   return up.length + 1 >= majorityOf(others.length + 1)
 }
 
-/** Whether this server stops the apps and makes the backup. Both may be done twice, or taken over halfway. */
+/** Whether this server stops the apps and saves the backup. Both steps are safe to repeat or to take over. */
 export const isWorker = (view: ShutdownView): boolean =>
   view.self.isServing &&
   !otherServers(view).some(
@@ -88,8 +88,8 @@ export const isWorker = (view: ShutdownView): boolean =>
   )
 
 /**
- * A server that took the stage over from another may not have heard from all yet. It would leave the apps of those
- * machines running, and call the stage done.
+ * Whether this server may start stopping the apps. If it adopted the stage from another server, it must first hear from
+ * all members. Otherwise it would leave their apps running, and still finish the stage.
  */
 export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
   isWorker(view) &&
@@ -138,11 +138,11 @@ function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
   return leftMs <= 0 ? 'no backup was complete in time' : null
 }
 
-/** For the person who gave the order. */
+/** The progress that `muster shutdown` displays. */
 export const shutdownProgressSchema = z.object({
   stage: stageSchema,
   remarks: warningsSchema,
-  /** The server that tells this comes first. `why` is for one that `stays`. */
+  /** All machines, starting with the reporting server. `why` explains the state `stays`. */
   machines: z.array(
     z.object({ name: z.string(), role: z.string(), state: peerStateSchema, why: z.string().nullable() }),
   ),

@@ -1,0 +1,25 @@
+/** Checks that the daemon code of features takes the time and the members from its FeatureContext. */
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
+
+/** Code in cli/ and import/ runs outside the daemon, and purity.ts covers core/. */
+const DAEMON_CODE = /^src\/features\/[\w-]+\/(?!cli\/|core\/|import\/)/
+
+const RULES = [
+  {
+    pattern: /\b(?:Date|performance)\.now\b|\bnew Date\(\)/g,
+    message: 'a feature reads the time from context.clock',
+  },
+  {
+    pattern: /\bstatus(?:\(\))?\??\.nodes\b|\bnodes\b[\w\s,]*\}(?: = [\w.#]*status\b|: StatusDocument)/g,
+    // The dashboard displays the status document itself.
+    except: 'src/features/dashboard/',
+    message: 'a feature reads the members from context.members()',
+  },
+]
+
+export const featureErrors = (source: SourceFile): RuleViolation[] =>
+  RULES.filter(
+    ({ except }) => DAEMON_CODE.test(source.path) && !(except && source.path.startsWith(except)),
+  ).flatMap(({ pattern, message }) =>
+    [...source.text.matchAll(pattern)].map(({ index }) => violationAt(source, index, message)),
+  )
