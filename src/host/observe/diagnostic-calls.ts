@@ -25,7 +25,7 @@ export const LOGS_CALL = peerCall({
 
 /** The time for all servers together. The CLI waits ten seconds for the daemon. */
 const VOLUMES_MS = 8_000
-export const VOLUMES_CALL = peerCall({
+export const VOLUMES_CALL = peerCall<object, Volume>({
   about: 'volumes',
   request: z.object({}),
   item: volumeSchema,

@@ -44,7 +44,9 @@ const ALPHA = ids[0]
 /** Returns what `FeatureContext.members` would return on a machine with this status. */
 export const membersIn = ({ nodes }: Pick<StatusDocument, 'nodes'>): ClusterMember[] =>
   nodes.flatMap(({ id, role, address, ...rest }) =>
-    role === 'pending' ? [] : ({ ...rest, id, role, address } as ClusterMember),
+    role === 'pending'
+      ? []
+      : { ...rest, role, id: id as ClusterMember['id'], address: address as ClusterMember['address'] },
   )
 
 export const node = (index: number, changes: Partial<StatusNode> = {}): StatusNode => ({
