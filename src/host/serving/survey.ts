@@ -5,11 +5,11 @@ import * as z from 'zod'
 import { SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
-import { type Requests, readObject } from '../distribution/kubernetes/objects.ts'
-import { listAll } from '../observe/health/read-workloads.ts'
-import { asWorkloadPod, hasEnded, isReady, labelsSchema, listPods, type Pod } from './pods.ts'
-import type { TestPodRequest } from './test-pod.ts'
-import { reconcileTestPod, testPodSchema } from './test-pod.ts'
+import { listObjects, type Requests, readObject } from '../distribution/kubernetes/objects.ts'
+import { listPods } from '../distribution/kubernetes/pods.ts'
+import { type Pod, stringMap } from '../distribution/kubernetes/schemas.ts'
+import { asWorkloadPod } from './pods.ts'
+import { reconcileTestPod, type TestPodRequest, testPodSchema } from './test-pod.ts'
 
 const PEERS_MAX = 6
 const ipSchema = z.union([z.ipv4(), z.ipv6()])
@@ -41,12 +41,15 @@ const serviceSchema = z.object({
   metadata: z.object({ name: z.string(), namespace: z.string() }),
   spec: z.object({
     clusterIP: ipSchema.nullable().catch(null),
-    selector: labelsSchema,
+    selector: stringMap,
     externalTrafficPolicy: z.string().optional(),
     loadBalancerSourceRanges: z.array(z.string()).default([]),
     ports: z.array(z.object({ port: z.number(), nodePort: z.number().optional() })).default([]),
   }),
 })
+
+const activePods: typeof listPods = async (api, options) =>
+  (await listPods(api, options)).filter((pod) => !pod.isTerminating)
 
 const isDns = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
 
@@ -60,11 +63,11 @@ export async function surveyNode(
   if (node === null) return null
   // Read in this order, a pod that is scheduled meanwhile is in at least one list. None returns to the owner's cordon.
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
-  const unscheduled = staysCordoned ? [] : await listPods(api, null, { fieldSelector: 'spec.nodeName=' })
-  const local = await listPods(api, null, { fieldSelector: `spec.nodeName=${name}` })
+  const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
+  const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })
   const [testPod, system, service, dns, entryPoint] = await Promise.all([
     reconcileTestPod(api, name, local, wanted),
-    listPods(api, 'kube-system', {}).then((pods) => pods.filter(isReady)),
+    activePods(api, { namespace: 'kube-system' }).then((pods) => pods.filter((pod) => pod.isReady)),
     readObject(api, '/api/v1/namespaces/default/services/kubernetes', serviceSchema),
     readObject(api, '/api/v1/namespaces/kube-system/services/kube-dns', serviceSchema),
     findEntryPoint(api, node),
@@ -85,7 +88,7 @@ export async function surveyNode(
     peers: peers.slice(0, PEERS_MAX),
     entryPoint,
     pods: [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
-      .filter((pod) => pod.spec.restartPolicy === 'Always' && !hasEnded(pod))
+      .filter((pod) => pod.spec.restartPolicy === 'Always' && !pod.isFinished)
       .map(asWorkloadPod),
   }
 }
@@ -97,7 +100,7 @@ const BALANCER = 'svccontroller.k3s.cattle.io/svc'
 /** Where an Ingress controller should answer on this Node. Null if none is ready, which is not the Node's failure. */
 export async function findEntryPoint(api: Requests, node: KubernetesNode): Promise<EntryPoint | null> {
   const host = node.addresses.find(({ type }) => type === 'InternalIP')?.address
-  const services = await listAll(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })
+  const services = await listObjects(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })
   for (const { metadata, spec } of services) {
     const web = spec.ports.find(({ port }) => port === 80 || port === 443)
     if (host === undefined || web?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0)
@@ -105,16 +108,18 @@ export async function findEntryPoint(api: Requests, node: KubernetesNode): Promi
     const labelSelector = Object.entries(spec.selector)
       .map(([key, value]) => `${key}=${value}`)
       .join()
-    const controllers = (await listPods(api, metadata.namespace, { labelSelector })).filter(isReady)
+    const controllers = (await activePods(api, { namespace: metadata.namespace, labelSelector })).filter(
+      (pod) => pod.isReady,
+    )
     if (!controllers.some((pod) => spec.externalTrafficPolicy !== 'Local' || pod.spec.nodeName === node.name))
       continue
-    const [pod] = await listPods(api, null, {
+    const [pod] = await activePods(api, {
       labelSelector: `${BALANCER}name=${metadata.name},${BALANCER}namespace=${metadata.namespace}`,
       fieldSelector: `spec.nodeName=${node.name}`,
     })
     const { port, nodePort } = web
     if (pod === undefined) return { host, port: nodePort, nodePort, balancer: null }
-    return { host, port, nodePort, balancer: { host: (isReady(pod) && pod.status.podIP) || null } }
+    return { host, port, nodePort, balancer: { host: (pod.isReady && pod.status.podIP) || null } }
   }
   return null
 }

@@ -1,8 +1,11 @@
 /** The test pod runs the sandbox image, which every machine has, and meets the restricted Pod Security Standard. */
 import * as z from 'zod'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
+import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
-import { asWorkloadPod, hasEnded, type Pod } from './pods.ts'
+import { deletePod } from '../distribution/kubernetes/pods.ts'
+import { eventSchema, type Pod } from '../distribution/kubernetes/schemas.ts'
+import { asWorkloadPod } from './pods.ts'
 
 const LABEL = 'muster.dev/serving-check'
 const NAMESPACE = '/api/v1/namespaces/kube-system'
@@ -36,7 +39,7 @@ export async function reconcileTestPod(
   const own = pods.filter(({ metadata }) => metadata.namespace === 'kube-system' && LABEL in metadata.labels)
   const found = own.find(({ metadata }) => metadata.labels[LABEL] === wanted?.id)
   for (const pod of own)
-    if (pod !== found || hasEnded(pod)) await api.request('DELETE', `${NAMESPACE}/pods/${pod.metadata.name}`)
+    if (pod !== found || pod.isFinished) await deletePod(api, pod.metadata, { anyUid: true })
   if (found !== undefined) return await stateOf(api, found)
   try {
     if (wanted !== null) await create(api, node, wanted)
@@ -50,14 +53,10 @@ export async function reconcileTestPod(
 async function stateOf(api: Requests, pod: Pod): Promise<TestPod> {
   const { container, reason } = asWorkloadPod(pod)
   if (container !== null) return { state: 'running', container, reason: '' }
-  if (hasEnded(pod)) return { state: pod.status.reason.startsWith('OutOf') ? 'full' : 'failing', reason }
+  if (pod.isFinished) return { state: pod.status.reason.startsWith('OutOf') ? 'full' : 'failing', reason }
   // Only an event says why a sandbox cannot be created. The root cause is at the end of its message.
-  const query = new URLSearchParams({ fieldSelector: `involvedObject.uid=${pod.metadata.uid},type=Warning` })
-  const events = await listObjects(
-    api,
-    `${NAMESPACE}/events?${query}`,
-    z.object({ message: z.string().default('') }),
-  )
+  const fieldSelector = `involvedObject.uid=${pod.metadata.uid},type=Warning`
+  const events = await listObjects(api, `${NAMESPACE}/events`, eventSchema, { fieldSelector })
   const message = events.at(-1)?.message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
   if (message === undefined) return STARTING
   return {
@@ -73,12 +72,11 @@ async function create(
 ): Promise<void> {
   const [name, labels] = [`muster-check-${id}`, { [LABEL]: id }]
   // A kubelet can get tokens for its pods' service accounts, and `default` may have been given permissions.
-  await api
-    .request('POST', `${NAMESPACE}/serviceaccounts`, { metadata: { name: ACCOUNT } })
-    .catch((error: unknown) => {
-      if (!(error instanceof KubernetesApiError && error.status === 409)) throw error
-    })
-  const policies = await listObjects(api, `${POLICIES}?limit=1`, z.unknown())
+  await nullOnStatus(
+    409,
+    api.request('POST', `${NAMESPACE}/serviceaccounts`, { metadata: { name: ACCOUNT } }),
+  )
+  const policies = await listObjects(api, POLICIES, z.object({}))
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
   const created = await api.request('POST', `${NAMESPACE}/pods`, {
     metadata: { name, labels },

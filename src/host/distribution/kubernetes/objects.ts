@@ -54,7 +54,7 @@ export async function listObjects<T>(
   const items: T[] = []
   const query = new URLSearchParams({ ...selectors, limit: String(PAGE_ITEMS) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
-    const url = `${path}${path.includes('?') ? '&' : '?'}${query}`
+    const url = `${path}?${query}`
     const page = isRequired
       ? parseResponse(schema, await api.request('GET', url))
       : await readObject(api, url, schema)

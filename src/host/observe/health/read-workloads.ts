@@ -72,5 +72,3 @@ async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
       .map(({ involvedObject, message }) => [involvedObject.uid, message]),
   )
 }
-
-export const listAll = listObjects
