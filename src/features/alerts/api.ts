@@ -4,8 +4,7 @@ import * as z from 'zod'
 import { commandAnswerSchema } from '../../core/plan/commands.ts'
 import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { followQuerySchema } from '../../host/api/request-schemas.ts'
-import type { RouteTable } from '../../host/api/route.ts'
-import { get, post } from '../../host/api/route.ts'
+import { get, post, type RouteTable } from '../../host/api/route.ts'
 
 const clusterEventsQuerySchema = followQuerySchema.extend({
   /** Without this flag, 0.2.0 reports `app.down` and `app.up` as problem events. @until 15 */

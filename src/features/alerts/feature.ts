@@ -1,19 +1,19 @@
 /** Records cluster events, watches for app outages, and sends both to a webhook. */
 
+import { addAbortListener } from 'node:events'
+import { Readable } from 'node:stream'
 import * as z from 'zod'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { Outage } from '../../core/status/apps/outages.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
-import type { BoundRoute } from '../../host/api/routing.ts'
-import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
+import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
 import { EVENT_ROUTES } from './api.ts'
 import { DELIVERED_CALL, deliveredByOthers } from './delivered-events.ts'
-import type { EventDelivery } from './delivery.ts'
-import { startEventDelivery } from './delivery.ts'
+import { type EventDelivery, startEventDelivery } from './delivery.ts'
 import { OUTAGES_CALL, startOutageWatch } from './outage-watch.ts'
 
 const EVENTS_CALL = peerCall({
@@ -43,7 +43,9 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
     problems: delivery.problems,
     routes: eventRoutes(context.ask, delivery.test),
     peerCalls: [
-      handleCall(EVENTS_CALL, ({ follow }, signal) => eventsOf(delivery, follow, signal)),
+      handleCall(EVENTS_CALL, ({ follow }, signal) =>
+        follow ? followEvents(delivery, signal) : delivery.recent(),
+      ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
       // A caller without `risks` would mistake a risk for an outage. @until 15
       handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
@@ -65,32 +67,10 @@ export const eventRoutes = (ask: AskPeer, test: () => Promise<CommandAnswer>): B
     testEvent: () => test(),
   })
 
-async function* eventsOf(
-  delivery: EventDelivery,
-  follow: boolean,
-  signal: AbortSignal,
-): AsyncGenerator<ClusterEvent> {
-  const waiting: ClusterEvent[] = [...delivery.recent()]
-  let wake = (): void => undefined
-  const end = follow
-    ? delivery.follow((event) => {
-        waiting.push(event)
-        wake()
-      })
-    : () => undefined
-  const leave = (): void => wake()
-  signal.addEventListener('abort', leave)
-  try {
-    for (;;) {
-      yield* waiting.splice(0)
-      if (!follow || signal.aborted) return
-      if (waiting.length > 0) continue
-      await new Promise<void>((resolve) => {
-        wake = resolve
-      })
-    }
-  } finally {
-    signal.removeEventListener('abort', leave)
-    end()
-  }
+function followEvents(delivery: EventDelivery, signal: AbortSignal): AsyncIterable<ClusterEvent> {
+  const events = new Readable({ objectMode: true, read: () => undefined })
+  for (const event of delivery.recent()) events.push(event)
+  const unsubscribe = delivery.follow((event) => signal.aborted || events.push(event))
+  addAbortListener(signal, () => events.push(null))
+  return events.once('close', unsubscribe)
 }

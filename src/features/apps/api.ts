@@ -2,8 +2,7 @@
 
 import * as z from 'zod'
 import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
-import type { RouteTable } from '../../host/api/route.ts'
-import { boundedText, COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
+import { boundedText, COMMAND_MS, get, post, queryFlag, type RouteTable } from '../../host/api/route.ts'
 import { appsSchema, leftoversSchema } from './app-report.ts'
 import { imageReportSchema } from './images/app-images.ts'
 

@@ -14,8 +14,7 @@ import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
-import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
-import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
+import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { firstResponse, itemFrom, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import {
@@ -33,8 +32,6 @@ import {
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
-
-export type AppsOptions = FeatureContext & ReadBackOptions
 
 export interface Apps {
   /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
@@ -96,7 +93,7 @@ const noApiHere = (): PeerCallError =>
     'ask a server that is ready',
   )
 
-export function startApps(options: AppsOptions): Apps {
+export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   const { self, driver, members, status, ask, clock } = options
   const manifests = (): readonly PlannedManifest[] => driver.settings()?.settings.k3s?.manifests ?? []
   const readBack = new ReadBack(options)

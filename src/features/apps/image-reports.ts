@@ -4,8 +4,7 @@ import * as z from 'zod'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
-import type { ImageReport } from './images/app-images.ts'
-import { imageReportSchema } from './images/app-images.ts'
+import { type ImageReport, imageReportSchema } from './images/app-images.ts'
 
 export const IMAGES_CALL = peerCall({
   about: 'app-images',

@@ -1,8 +1,7 @@
 /** Declares the API routes for offline bundles. */
 
 import { pathSchema } from '../../host/api/request-schemas.ts'
-import type { RouteTable } from '../../host/api/route.ts'
-import { IMAGE_MS, post } from '../../host/api/route.ts'
+import { IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
 import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from './manifest.ts'
 
 export const BUNDLE_ROUTES = {

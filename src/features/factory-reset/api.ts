@@ -2,8 +2,7 @@
 
 import * as z from 'zod'
 import { resetMarkSchema } from '../../core/plan/plan.ts'
-import type { RouteTable } from '../../host/api/route.ts'
-import { boundedText, post } from '../../host/api/route.ts'
+import { boundedText, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const FACTORY_RESET_ROUTES = {

@@ -1,19 +1,16 @@
 /** Erases a machine that `muster node reset` has removed, and lets it rejoin the cluster as a new machine. */
 
-import type { BoundRoute } from '../../host/api/routing.ts'
-import { bindRoutes } from '../../host/api/routing.ts'
+import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { notesOf } from '../../host/daemon/parts.ts'
-import type { NamedNode } from '../../host/net/rpc/peers.ts'
-import { nodeNamed } from '../../host/net/rpc/peers.ts'
+import { type NamedNode, nodeNamed } from '../../host/net/rpc/peers.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { rebootMachine } from '../../host/os/rollout-step/reboot.ts'
 import { systemShell } from '../../host/os/shell.ts'
 import { bootId } from '../../host/state/identity/fingerprint.ts'
 import { FACTORY_RESET_ROUTES } from './api.ts'
 import { startFactoryReset } from './factory-reset.ts'
-import type { PrepareReset } from './peer-call.ts'
-import { resetCaller, resetHandlers } from './peer-call.ts'
+import { type PrepareReset, resetCaller, resetHandlers } from './peer-call.ts'
 
 export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context

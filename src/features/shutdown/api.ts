@@ -2,8 +2,7 @@
 
 import { timeoutSchema } from '../../core/shutdown/order.ts'
 import { issuerSchema } from '../../host/api/request-schemas.ts'
-import type { RouteTable } from '../../host/api/route.ts'
-import { post } from '../../host/api/route.ts'
+import { post, type RouteTable } from '../../host/api/route.ts'
 import { shutdownProgressSchema } from './core/stages.ts'
 
 export const SHUTDOWN_ROUTES = {

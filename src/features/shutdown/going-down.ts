@@ -16,7 +16,7 @@ import {
   stateOfPeer,
 } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
-import { PeerCalls } from './peers.ts'
+import { MemberCalls } from './peers.ts'
 
 /** Gives access to the shutdown record, which calls from other servers can change at any time. */
 export interface RecordHolder {
@@ -42,7 +42,7 @@ export const otherMembers = (machine: ShutdownMachine): ClusterMember[] =>
 export class GoingDown {
   readonly #machine: ShutdownMachine
   readonly #record: RecordHolder
-  readonly #calls: PeerCalls
+  readonly #calls: MemberCalls
   readonly #ending = new AbortController()
   readonly #begun = new Set<string>()
   #isPoweringOff = false
@@ -51,10 +51,10 @@ export class GoingDown {
     this.#machine = machine
     this.#record = record
     const { call, uptime } = machine
-    this.#calls = new PeerCalls({ call, uptime, record: record.current, onNews: record.wake })
+    this.#calls = new MemberCalls({ call, uptime, record: record.current, onNews: record.wake })
   }
 
-  get calls(): Pick<PeerCalls, 'heardFrom' | 'callAgain'> {
+  get calls(): Pick<MemberCalls, 'heardFrom' | 'callAgain'> {
     return this.#calls
   }
 

@@ -1,8 +1,7 @@
 /** Declares the call that passes a shutdown order to another member, and returns that member's progress. */
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
-import type { ShutdownOrder } from '../../core/shutdown/order.ts'
-import { shutdownOrderSchema } from '../../core/shutdown/order.ts'
+import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
 import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.ts'
@@ -10,8 +9,7 @@ import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { CALL_ANSWER_MS } from './core/calls.ts'
-import type { ShutdownReport } from './core/stages.ts'
-import { shutdownReportSchema } from './core/stages.ts'
+import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 const request = z.object({ order: shutdownOrderSchema.nullable() })

@@ -5,18 +5,18 @@ import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { afterCall, afterOrderFrom, type Callee, orderFor, UNCALLED } from './core/calls.ts'
 import type { ShutdownMachine } from './machine.ts'
 
-interface PeerCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
+interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
   record(): ShutdownRecord
   onNews(): void
 }
 
-export class PeerCalls {
-  readonly #options: PeerCallsOptions
+export class MemberCalls {
+  readonly #options: MemberCallsOptions
   readonly #callees = new Map<NodeId, Callee>()
   /** Each member has its own loop, so that an unreachable member does not delay the others. */
   readonly #loops = new Map<NodeId, ControllerLoop>()
 
-  constructor(options: PeerCallsOptions) {
+  constructor(options: MemberCallsOptions) {
     this.#options = options
   }
 

@@ -1,10 +1,8 @@
 /** Declares the peer calls whose responses the API forwards to the CLI. */
 import * as z from 'zod'
-import type { Volume } from '../../core/status/apps/volumes.ts'
-import { VOLUMES_MAX, volumeSchema } from '../../core/status/apps/volumes.ts'
+import { VOLUMES_MAX, type Volume, volumeSchema } from '../../core/status/apps/volumes.ts'
 import { peerCall } from '../net/rpc/call.ts'
-import type { ClusterCaller } from '../net/rpc/collect.ts'
-import { itemsFromAnyServer } from '../net/rpc/collect.ts'
+import { type ClusterCaller, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { LOG_LINES_MAX } from './journal/journal.ts'
 
 const FORWARDED = { request: z.object({}), item: z.unknown() }

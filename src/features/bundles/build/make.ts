@@ -1,6 +1,6 @@
 /** Builds a bundle. Downloads are kept in a directory next to the output until it is complete, so a retry resumes. */
-import { createWriteStream } from 'node:fs'
-import { access, mkdir, realpath, rm, stat } from 'node:fs/promises'
+import { createWriteStream, existsSync } from 'node:fs'
+import { mkdir, realpath, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { packTar, type TarSource } from 'modern-tar/fs'
@@ -49,7 +49,7 @@ export async function makeBundle(
   const at = now().toISOString()
   // Reject invalid names before the downloads.
   manifestOf(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
-  await refuseExisting(output)
+  refuseExisting(output)
   const work = `${output}.parts`
   const got = new Map<BundlePart, LocalFile>()
   const missing: string[] = []
@@ -206,12 +206,8 @@ async function measure(given: string): Promise<LocalFile> {
   }
 }
 
-async function refuseExisting(path: string): Promise<void> {
-  const isThere = await access(path).then(
-    () => true,
-    () => false,
-  )
-  if (!isThere) return
+function refuseExisting(path: string): void {
+  if (!existsSync(path)) return
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} already exists`,

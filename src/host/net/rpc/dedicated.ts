@@ -8,8 +8,7 @@ import { KeyedRateLimits } from '../../base/rate-limit.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
 import { closedByPeer, TypedStream } from '../p2p/streams/typed-stream.ts'
 import type { DedicatedCall, DedicatedHandler } from './call.ts'
-import type { OpenStream } from './exchange.ts'
-import { respond } from './exchange.ts'
+import { type OpenStream, respond } from './exchange.ts'
 
 const KEEPALIVE = { kind: 'working' } as const
 const keepaliveSchema = z.object({ kind: z.literal(KEEPALIVE.kind) })
