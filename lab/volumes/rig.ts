@@ -23,7 +23,12 @@ const IN_POD = 'echo 0 > "$1/cgroup.procs" && mount --bind "$2" "$3" && cd "$3" 
 
 export type Rig = Awaited<ReturnType<typeof createRig>>
 
-export async function createRig({ size = '2G', type = 'ext4', hierarchy = freezerRoot() } = {}) {
+export async function createRig({
+  size = '2G',
+  type = 'ext4',
+  hierarchy = freezerRoot(),
+  clock = SYSTEM_CLOCK,
+} = {}) {
   await using undo = new AsyncDisposableStack()
   const scratch = mkdtempSync(join(tmpdir(), 'muster-volume-'))
   undo.defer(() => rmSync(scratch, { recursive: true }))
@@ -40,7 +45,7 @@ export async function createRig({ size = '2G', type = 'ext4', hierarchy = freeze
   const cgroups = join(hierarchy, `muster-test-${randomUUID()}`)
   for (const directory of [path, cgroups]) mkdirSync(directory)
   undo.defer(() => rmdirSync(cgroups))
-  const machine = new VolumeMachine(join(scratch, 'state'), cgroups, SYSTEM_CLOCK)
+  const machine = new VolumeMachine(join(scratch, 'state'), cgroups, clock)
   const repository = await directoryStore('server', join(scratch, 'server'), () => 'server').findOrCreate(
     'key',
     'shop/till',

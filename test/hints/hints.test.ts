@@ -34,6 +34,8 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   ],
   'test/features/volumes/decisions.test.ts': ['volume.late.NAME', 'volume.unfit.NAME', 'volume.unscheduled'],
   'test/features/longhorn/longhorn.test.ts': ['volume.longhorn-unsynced'],
+  'test/lab/volume-completeness.test.ts': ['volume.sparse.NAME'],
+  'test/lab/volume-commands.test.ts': ['volume.set-aside.NAME'],
   'test/k3s/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
     'volume.annotation.NAME',

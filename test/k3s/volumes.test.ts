@@ -39,7 +39,7 @@ describeNeeds(['double'], 'a volume on an agent', () => {
   const books = (host: LabHost) => sh(host, `cat ${PATH}/books || true`)
   const till = () => listedOn(server, 'default/till')
   const problems = async () =>
-    (await statusOf(server)).problems.flatMap(({ code }) => (code.startsWith('volume.') ? code : []))
+    (await statusOf(server)).problems.flatMap(({ code }) => (/^volume\.(?!set-aside)/.test(code) ? code : []))
   const annotate = (annotations: object) =>
     callApi(server, 'PATCH', `${CLAIMS}/till`, { body: { metadata: { annotations } } })
   async function comeBack(host: LabHost): Promise<void> {

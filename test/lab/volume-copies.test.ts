@@ -176,6 +176,7 @@ it('the lock of a run that was killed stops neither a backup nor the pruning', a
   const env = { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password }
   const dead = execa('restic', ['--no-cache', 'backup', '--stdin'], { env, reject: false })
   await expect.poll(locks, soon).toHaveLength(1)
+  await expect(forgetAndPrune(rig.repository, [], false, PACE)).rejects.toThrow('already locked')
   dead.kill('SIGKILL')
   await dead
   await forgetAndPrune(rig.repository, [(await rig.save()).snapshot], false, PACE)

@@ -305,6 +305,9 @@ export const PROBLEMS = {
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',
+  'volume.set-aside.NAME': 'A restore or move set the previous data of a volume aside at the time NAME.',
+  'volume.sparse.NAME':
+    'restic 0.14 has too little disk space to restore the sparse files of the volume NAME.',
   'volume.unfit.NAME': 'No consistent copy of the volume NAME is possible, so it is backed up while in use.',
   'volume.unscheduled': 'No volume backups are scheduled, because the cluster predates that feature.',
 

@@ -356,7 +356,10 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
           },
         ]
   const errors = problems.filter(
-    ({ code, severity }) => (severity === 'error' && !HAS_OWN_EVENT.has(code)) || DATA_AT_RISK.test(code),
+    ({ code, severity }) =>
+      (severity === 'error' && !HAS_OWN_EVENT.has(code)) ||
+      DATA_AT_RISK.test(code) ||
+      code.startsWith('volume.set-aside.'),
   )
   return [
     ...lost,

@@ -36,7 +36,7 @@ const CALLS = {
     gives: savedSchema,
   },
   /** Removes what an earlier restore left, and checks that one of this size can work. */
-  clear: { asks: ofPath.extend({ bytes: z.number() }), gives: z.null() },
+  clear: { asks: ofPath.extend({ bytes: z.number(), diskBytes: z.number().optional() }), gives: z.null() },
   /** Restores a snapshot beside the volume. */
   fetch: {
     asks: ofPath.extend({ repository, snapshot: snapshotIdSchema, order: z.uuid() }),

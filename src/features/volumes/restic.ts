@@ -1,10 +1,12 @@
 /** Runs restic commands. They work with restic 0.14, which is Debian 12's version, and later. */
-import { basename, dirname } from 'node:path'
+import { mkdtempDisposable, readFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { basename, dirname, join } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { type Snapshot, snapshotSchema } from './core/snapshots.ts'
 import { VolumeError } from './errors.ts'
-import { type Pace, runTool } from './tools.ts'
+import { type Pace, runTool, streamTool, ToolError, type ToolOptions } from './tools.ts'
 
 export interface Repository {
   readonly address: string
@@ -14,33 +16,67 @@ export interface Repository {
   readonly env?: Readonly<Record<string, string | undefined>>
 }
 
-export async function requireRestic(pace: Pace): Promise<void> {
-  const [version, minor = '14'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
-  if (Number(minor) < 14) throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later there')
+/** restic skipped snapshots that it could not read. */
+export class IncompleteListing extends VolumeError {
+  override readonly name = 'IncompleteListing'
+  readonly readable: Snapshot[]
+
+  constructor(why: string, readable: Snapshot[]) {
+    super(`not all backups can be read: ${why}`, 'check the repository with `restic check` (docs/volumes.md)')
+    this.readable = readable
+  }
 }
 
-async function restic(
-  repository: Repository,
-  args: readonly string[],
-  pace: Pace & { readonly cwd?: string; readonly isLive?: boolean },
-): Promise<string> {
-  const env = {
-    ...repository.env,
-    RESTIC_REPOSITORY: repository.address,
-    RESTIC_PASSWORD: repository.password,
-    RESTIC_FROM_PASSWORD: repository.password,
-    // One thread limits memory and CPU use; `nice` has no effect on processes in other cgroups.
-    ...(pace.isUrgent ? {} : { GOMAXPROCS: '1' }),
+/** `restic check` reached the repository and found errors in it. */
+export class DamagedRepository extends Error {
+  override readonly name = 'DamagedRepository'
+}
+
+/** restic only warns when it skips a snapshot, or even the whole listing, and still exits with 0. */
+const SKIPPED = /Ignoring "|(could not|failed to) load snapshot/
+const DAMAGE =
+  /repository contains errors|LoadIndex returned errors|ciphertext verification|wrong password|is damaged/
+const NETWORK_ERROR =
+  /dial tcp|connection (refused|reset|timed out)|timeout|no such host|unreachable|no route|Service Unavailable|Bad Gateway|reduce your request|Access Denied/i
+
+/** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
+export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boolean }> {
+  const [version, minor = '15'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
+  if (Number(minor) < 14) throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later there')
+  return { restoresSparse: Number(minor) >= 15 }
+}
+
+/** Builds restic's flags and environment. Without a temporary cache, restic sends one request per directory. */
+async function prepare({ address, password, args, env }: Repository, { isUrgent }: Pace) {
+  const isRemote = args !== undefined || address.startsWith('rest:')
+  const cache = isRemote ? await mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null) : null
+  return {
+    flags: [cache === null ? '--no-cache' : `--cache-dir=${cache.path}`, '--quiet', ...(args ?? [])],
+    env: {
+      ...env,
+      RESTIC_REPOSITORY: address,
+      RESTIC_PASSWORD: password,
+      RESTIC_FROM_PASSWORD: password,
+      // One thread limits memory and CPU use; `nice` has no effect on processes in other cgroups.
+      ...(isUrgent ? {} : { GOMAXPROCS: '1' }),
+    },
+    [Symbol.asyncDispose]: async () => await cache?.remove(),
   }
-  const run = (words: readonly string[]): Promise<string> =>
-    runTool('restic', ['--no-cache', '--quiet', ...(repository.args ?? []), ...words], { ...pace, env })
+}
+
+async function restic(repository: Repository, args: readonly string[], given: ToolOptions): Promise<string> {
+  await using run = await prepare(repository, given)
+  const options = { ...given, env: run.env }
   try {
-    return await run(args)
+    return await runTool('restic', [...run.flags, ...args], options)
   } catch (error) {
-    if (!errorText(error).includes('already locked')) throw error
-    // This removes the locks of this machine's dead processes, and those that nobody has renewed for 30 minutes.
-    await run(['unlock'])
-    return await run(args)
+    const pid = /already locked.*? by PID (\d+)/.exec(errorText(error))?.[1]
+    if (pid === undefined || (await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')) === 'restic\n')
+      throw error
+    // `unlock` removes the locks of this host's dead processes, and locks older than 30 minutes. It probes a PID with
+    // SIGHUP, and after a reboot that PID can belong to any process, so it runs in an empty PID namespace.
+    await runTool('unshare', ['--pid', '--kill-child', 'restic', ...run.flags, 'unlock'], options)
+    return await runTool('restic', [...run.flags, ...args], options)
   }
 }
 
@@ -55,6 +91,8 @@ export function saveDirectory(
 ) {
   const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ')
   const args = [
+    // Each connection has its own TCP window: see receive-window.ts.
+    '--option=rest.connections=1',
     `--host=${machine}`,
     `--time=${time}`,
     ...Object.entries(tags).map(([key, value]) => `--tag=${key}=${value}`),
@@ -67,8 +105,67 @@ export function saveDirectory(
   )
 }
 
-export const restoreSnapshot = (repository: Repository, id: string, target: string, pace: Pace) =>
-  restic(repository, ['restore', '--no-lock', id, '--target', target], pace)
+/** Turns runs of zeros into holes. fallocate changes the mtime and drops capabilities, so those are saved in $0. */
+const DIG_HOLES = `keep() { cp --attributes-only --preserve=mode,timestamps,xattr "$@"; }
+for file; do keep "$file" "$0"; fallocate --dig-holes "$file" || :; keep "$0" "$file"; rm "$0"; done`
+
+export async function restoreSnapshot(
+  repository: Repository,
+  id: string,
+  target: string,
+  pace: Pace,
+): Promise<void> {
+  const { restoresSparse } = await requireRestic(pace)
+  await restic(
+    repository,
+    ['restore', '--no-lock', id, '--target', target, ...(restoresSparse ? ['--sparse'] : [])],
+    pace,
+  )
+  const large = [target, '-type', 'f', '-size', '+1M']
+  if (restoresSparse || (await runTool('find', [...large, '-print', '-quit'], pace)) === '') return
+  const [{ bytes = 0, diskBytes = 0 } = {}] = await listSnapshots(repository, pace, [id])
+  if (diskBytes < bytes)
+    await runTool(
+      'find',
+      [...large, '-exec', 'sh', '-ec', DIG_HOLES, `${target}.attributes`, '{}', '+'],
+      pace,
+    )
+}
+
+const nodeSchema = z.object({ path: z.string(), type: z.string() })
+
+/** Looks up a path, given relative to the volume, in a snapshot. Returns null if the snapshot does not have it. */
+export async function findInSnapshot(
+  repository: Repository,
+  id: string,
+  path: string,
+  pace: Pace,
+): Promise<z.infer<typeof nodeSchema> | null> {
+  const firstNode = async (...args: string[]) => {
+    const [, line] = (
+      await restic(repository, ['ls', '--no-lock', '--json', id, ...args], { ...pace, failsOn: SKIPPED })
+    ).split('\n', 2)
+    return line === undefined ? null : nodeSchema.parse(JSON.parse(line))
+  }
+  const root = await firstNode('/')
+  // The recursion verifies all subdirectories, because `restic dump` silently ends its archive at an unreadable one.
+  return root && (await firstNode('--recursive', join(root.path, path)))
+}
+
+/** Streams a file of a snapshot, or a directory as a tar archive. */
+export async function* readFromSnapshot(
+  repository: Repository,
+  id: string,
+  path: string,
+  pace: Pace,
+): AsyncGenerator<Uint8Array> {
+  await using run = await prepare(repository, pace)
+  yield* streamTool('restic', [...run.flags, 'dump', '--no-lock', id, path], {
+    ...pace,
+    env: run.env,
+    failsOn: /error|failed/,
+  })
+}
 
 const listSchema = z.array(
   z.object({
@@ -79,11 +176,23 @@ const listSchema = z.array(
   }),
 )
 
-/** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. */
-export async function listSnapshots(repository: Repository, pace: Pace): Promise<Snapshot[]> {
-  const all = listSchema.parse(
-    JSON.parse(await restic(repository, ['snapshots', '--no-lock', '--json'], pace)) ?? [],
+/** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. @throws IncompleteListing */
+export function listSnapshots(
+  repository: Repository,
+  pace: Pace,
+  ids: readonly string[] = [],
+): Promise<Snapshot[]> {
+  return restic(repository, ['snapshots', '--no-lock', '--json', ...ids], { ...pace, failsOn: SKIPPED }).then(
+    parseSnapshots,
+    (error: unknown) => {
+      if (!(error instanceof ToolError && error.outcome.ok)) throw error
+      throw new IncompleteListing(error.message, parseSnapshots(error.outcome.stdout))
+    },
   )
+}
+
+function parseSnapshots(json: string): Snapshot[] {
+  const all = listSchema.parse(JSON.parse(json) ?? [])
   return all.flatMap(({ id, time, hostname, tags }) => {
     const fields = Object.fromEntries(tags.map((tag) => tag.split('=')))
     return (
@@ -93,6 +202,7 @@ export async function listSnapshots(repository: Repository, pace: Pace): Promise
         at: Date.parse(time),
         machine: hostname,
         bytes: Number(fields.bytes),
+        diskBytes: fields.diskBytes && Number(fields.diskBytes),
       }).data ?? []
     )
   })
@@ -100,7 +210,16 @@ export async function listSnapshots(repository: Repository, pace: Pace): Promise
 
 /** Copies the snapshots `ids`, or all if empty. The repositories share a password, and at most one is in S3. */
 export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], pace: Pace) =>
-  restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], pace)
+  restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
+    ...pace,
+    // An unreadable snapshot that was not requested must not prevent a restore.
+    failsOn:
+      ids.length === 0
+        ? SKIPPED
+        : new RegExp(
+            ['could not load snapshots', ...ids.map((id) => `Ignoring .*${id.slice(0, 8)}`)].join('|'),
+          ),
+  })
 
 /** @param isTight the disk has no space for repacking, so only fully unused pack files are deleted */
 export async function forgetAndPrune(
@@ -115,4 +234,12 @@ export async function forgetAndPrune(
 
 /** Checks the repository's structure, and reads a random sample of at least one pack file. */
 export const readBack = (repository: Repository, percent: number, pace: Pace) =>
-  restic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], pace)
+  restic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], pace).catch(
+    (error: unknown) => {
+      const stderr = error instanceof ToolError ? error.outcome.stderr : ''
+      // restic also says "contains errors" if the connection fails during the check.
+      throw DAMAGE.test(stderr) && !NETWORK_ERROR.test(stderr)
+        ? new DamagedRepository(errorText(error))
+        : error
+    },
+  )

@@ -29,6 +29,12 @@ export async function requireRoom(directory: string, bytes: number, purpose: Pur
   )
 }
 
+export const hasRoom = (...request: Parameters<typeof requireRoom>): Promise<boolean> =>
+  requireRoom(...request).then(
+    () => true,
+    () => false,
+  )
+
 /** Runs a job that writes an unknown amount of data, and aborts it when free space falls to the reserve. */
 export async function withinRoom<T>(
   directory: string,

@@ -1,6 +1,7 @@
 /** Runs restic, cp and find. They are killed when the daemon exits, so they cannot race with a restarted daemon. */
 
-import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
+import { execa } from 'execa'
+import { type ProgramOutcome, type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
 import { VolumeError } from './errors.ts'
 
 export interface Pace {
@@ -9,9 +10,21 @@ export interface Pace {
   readonly isUrgent: boolean
 }
 
-interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
+export interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
   /** Ignores errors about files that were deleted while the tool ran. */
   readonly isLive?: boolean
+  /** Matches warnings on standard error that count as a failure even if the tool exits with 0. */
+  readonly failsOn?: RegExp
+}
+
+export class ToolError extends Error {
+  override readonly name = 'ToolError'
+  readonly outcome: ProgramOutcome
+
+  constructor(tool: string, why: string, outcome: ProgramOutcome) {
+    super(`${tool} failed: ${why.slice(0, 600)}`)
+    this.outcome = outcome
+  }
 }
 
 const LOW_PRIORITY = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
@@ -22,7 +35,7 @@ const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = { restic: 3, cp: 1,
 
 /** Returns the tool's standard output. Throws the signal's reason, or an error with the tool's standard error. */
 export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {
-  const { signal, isUrgent, cwd = '/', env, isLive } = options
+  const { signal, isUrgent, cwd = '/', env, isLive, failsOn } = options
   signal.throwIfAborted()
   const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY), tool, ...args]
   const result = await runProgram('setpriv', command, {
@@ -35,14 +48,42 @@ export async function runTool(tool: string, args: readonly string[], options: To
   })
   signal.throwIfAborted()
   const serious = result.stderr.split('\n').filter((line) => line.trim() && !(isLive && VANISHED.test(line)))
-  if (result.ok || (isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0))
+  if (
+    result.ok
+      ? !failsOn?.test(result.stderr)
+      : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0
+  )
     return result.stdout
   if (result.exitCode === 127)
     throw new VolumeError(
       `${tool} is not installed`,
       'install restic, GNU coreutils, findutils and util-linux on that machine, for example with `apt-get install restic`',
     )
-  throw new Error(`${tool} failed: ${(serious.slice(0, 4).join('; ') || result.why).slice(0, 600)}`)
+  throw new ToolError(tool, serious.slice(0, 4).join('; ') || result.why, result)
+}
+
+/** Like {@link runTool}, but streams the standard output. */
+export async function* streamTool(
+  tool: string,
+  args: readonly string[],
+  { signal, env, failsOn }: ToolOptions,
+): AsyncGenerator<Uint8Array> {
+  const child = execa('setpriv', ['--pdeathsig', 'KILL', tool, ...args], {
+    env: { PATH: process.env.PATH, ...env },
+    extendEnv: false,
+    cancelSignal: signal,
+    buffer: { stdout: false },
+    reject: false,
+  })
+  yield* child.stdout
+  const { failed, stderr } = await child
+  if (failed || failsOn?.test(stderr)) throw new Error(`${tool} failed: ${stderr.slice(0, 600)}`)
+}
+
+/** Returns a directory's apparent size or its allocated disk space, in bytes. */
+export async function sizeOf(path: string, kind: 'apparent' | 'allocated', pace: Pace): Promise<number> {
+  const args = [kind === 'apparent' ? '-sb' : '-sB1', path]
+  return Number.parseInt(await runTool('du', args, { ...pace, isLive: true }), 10)
 }
 
 /** Deletes a directory with rm, because fs.rm would occupy the daemon's small libuv thread pool. */

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
@@ -17,7 +18,7 @@ const { crt, key } = await sign(authority, {
 async function exec(
   serve: (socket: WebSocket, url: string) => void,
   { name = 'db', signal = new AbortController().signal } = {},
-): Promise<void> {
+): Promise<number> {
   const server = createServer({ ca: authority.crt, cert: crt, key, requestCert: true }).listen(0, '127.0.0.1')
   // The server closes only after the client has disconnected.
   onTestFinished(async () => void (await once(server.close(), 'close')))
@@ -28,23 +29,31 @@ async function exec(
   const cluster = { server: `https://127.0.0.1:${port}`, 'certificate-authority-data': btoa(authority.crt) }
   const user = { 'client-certificate-data': btoa(crt), 'client-key-data': btoa(key) }
   const kubeconfig = JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
-  await execInContainer(kubeconfig, { namespace: 'shop', name, container: 'main' }, 'dump && true', signal)
+  return await execInContainer(
+    kubeconfig,
+    { namespace: 'shop', name, container: 'main' },
+    'false | true',
+    signal,
+  )
 }
 
 const result = (status: string, message = ''): Buffer =>
   Buffer.from(`\x03${JSON.stringify({ status, message })}`)
 
-it('runs the command with sh, ignores its output, and reads a fragmented result', async () => {
+it('runs the command with pipefail, counts its output, and reads a fragmented result', async () => {
   let request: string[] = []
-  await exec((socket, url) => {
+  const printed = await exec((socket, url) => {
     request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]
     socket.send(Buffer.from([3]))
+    socket.send(Buffer.alloc(11, 1))
     socket.send(Buffer.alloc(70_000, 2))
     socket.send(result('Success').subarray(0, 5), { fin: false })
     socket.send(result('Success').subarray(5))
     socket.close()
   })
-  expect(request).toEqual(['v4.channel.k8s.io', 'sh', '-c', 'dump && true'])
+  expect(request).toEqual(['v4.channel.k8s.io', 'sh', '-c', expect.any(String), 'false | true'])
+  const run = (command: string) => spawnSync('sh', [...request.slice(2, -1), command]).status
+  expect([printed, run('false | true'), run('true | true')]).toEqual([10, 1, 0])
 })
 
 it('reports the exit code, but not the command', async () => {

@@ -1,15 +1,15 @@
 /** Backs up one volume to this server, and copies the backup to the folder and the bucket. */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
-import { COMMAND, type Method } from '../core/policy.ts'
+import type { Method } from '../core/policy.ts'
 import type { Copy, LocalVolume, VolumeRecord } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
-import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord, recordName } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
 import { NoRoom } from '../room.ts'
 import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
+import { dump } from './dump.ts'
 import type { Store } from './stores.ts'
 
 /** The share of the data that the daily check reads. That covers about three quarters of it in a month. */
@@ -92,7 +92,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     volume: name,
     cluster: server.view().cluster,
   }
-  if (method.kind === 'dump') await dump(server, claim, method.command, work.signal)
+  const applied = method.kind === 'dump' ? await dump(server, claim, method, work.signal) : method
   const terms = {
     host: server.host(),
     mayAppend: true,
@@ -101,7 +101,12 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   }
   const { given, snapshot } = await makingRoom(server, server.own, repository, work, () =>
     server.tools.lend(repository, terms, (lent, signal) =>
-      server.call(source, 'save', { path, repository: lent, method, about, isUrgent: work.isUrgent }, signal),
+      server.call(
+        source,
+        'save',
+        { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
+        signal,
+      ),
     ),
   )
   if (snapshot === null) throw new Error(`${machine} has sent no backup`)
@@ -112,21 +117,6 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     pausedMs: given.pausedMs,
   })
   return { repository, snapshot, backup: { ...given, at: about.at } }
-}
-
-async function dump(
-  { api, exec }: BackupServer,
-  claim: string,
-  command: string,
-  signal: AbortSignal,
-): Promise<void> {
-  const [container] = (await podsUsing(api, claim)).flatMap(({ writer }) => writer ?? [])
-  if (container === undefined)
-    throw new VolumeError(
-      'no pod runs that could make its dump',
-      `start the app, or remove the annotation ${COMMAND}`,
-    )
-  await exec(container, command, signal)
 }
 
 async function copyTo(

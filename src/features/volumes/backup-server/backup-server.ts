@@ -28,7 +28,7 @@ export interface BackupServer {
   host(): string
   /** Returns the cluster's key, from which all repository passwords are derived. */
   key(): Promise<string>
-  exec(container: Container, command: string, signal: AbortSignal): Promise<void>
+  exec(container: Container, command: string, signal: AbortSignal): Promise<number>
 }
 
 export interface Work extends Pace {

@@ -94,7 +94,7 @@ export class OrderRun {
       if (method === null) throw new Error('its annotation forbids backups')
       await backUp(server, volume, method, work)
     } else if (snapshot !== null) {
-      await this.#clear(snapshot.bytes)
+      await this.#clear(snapshot.bytes, snapshot.diskBytes)
       await this.#fetch(await this.#localSource(snapshot))
       await this.#stopApp()
     } else {
@@ -106,11 +106,11 @@ export class OrderRun {
     }
   }
 
-  async #clear(bytes: number): Promise<void> {
+  async #clear(bytes: number, diskBytes = bytes): Promise<void> {
     await this.#server.call(
       livingMachine(this.#server, this.#order.to),
       'clear',
-      { path: this.#volume.path, bytes },
+      { path: this.#volume.path, bytes, diskBytes },
       this.#work.signal,
     )
   }

@@ -15,6 +15,7 @@ import { makeDirectoryDurably, moveDurably } from '../../../host/base/files/dura
 import type { Repository } from '../restic.ts'
 import { NoRoom, requireRoom } from '../room.ts'
 import { removeTree } from '../tools.ts'
+import { limitReceiveWindow } from './receive-window.ts'
 
 export interface Terms {
   /** This machine's address in the mesh. */
@@ -52,6 +53,7 @@ export async function lend<T>(
   if (terms.mayAppend) await makeDirectoryDurably(loan.parts)
   try {
     await once(server.listen(0, terms.host), 'listening')
+    await limitReceiveWindow(server, terms.host)
     const host = terms.host.includes(':') ? `[${terms.host}]` : terms.host
     const address = `rest:http://muster:${loan.secret}@${host}:${(server.address() as AddressInfo).port}/`
     const given = await job(

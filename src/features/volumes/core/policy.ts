@@ -6,6 +6,8 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 export const HOW = 'muster.dev/backup'
 export const PAUSE = 'muster.dev/backup-pause'
 export const COMMAND = 'muster.dev/backup-command'
+export const CONTAINER = 'muster.dev/backup-container'
+export const DUMP_FILE = 'muster.dev/backup-file'
 
 /** The default limit for pausing an app. Clients tolerate this delay, and a probe fails at most once. */
 const PAUSE_MS = 2_000
@@ -13,7 +15,14 @@ const PAUSE_MAX_MS = 60_000
 
 export const methodSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('paused'), pauseMs: z.number().min(1).max(PAUSE_MAX_MS) }),
-  z.object({ kind: z.literal('dump'), command: z.string() }),
+  z.object({
+    kind: z.literal('dump'),
+    command: z.string(),
+    container: z.string().optional(),
+    file: z.string().optional(),
+    /** How much the command wrote to its standard output. It is set after the command has run. */
+    printedBytes: z.number().optional(),
+  }),
   z.object({ kind: z.literal('live') }),
   /** For a move: no pod runs, so the volume is read where it is. */
   z.object({ kind: z.literal('stopped') }),
@@ -32,7 +41,8 @@ export function policyOf(annotations: Readonly<Record<string, string>>): Policy 
   const command = annotations[COMMAND]?.trim() ?? ''
   if (how === 'none') return { method: null, mistake: null }
   const mistake = how === 'paused' || how === 'live' ? null : `${HOW} must be paused, live or none`
-  if (command !== '') return { method: { kind: 'dump', command }, mistake }
+  const [container, file] = [CONTAINER, DUMP_FILE].map((key) => annotations[key]?.trim() || undefined)
+  if (command !== '') return { method: { kind: 'dump', command, container, file }, mistake }
   if (how === 'live') return { method: { kind: 'live' }, mistake }
   const written = annotations[PAUSE]
   const pauseMs = written === undefined ? PAUSE_MS : (durationMs(written.trim()) ?? 0)

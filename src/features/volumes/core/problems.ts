@@ -1,6 +1,6 @@
 /** Derives the status problems of volume backups. None is an error, because the cluster itself still works. */
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { COMMAND, HOW, PAUSE } from './policy.ts'
+import { COMMAND, DUMP_FILE, HOW, PAUSE } from './policy.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -14,6 +14,9 @@ import {
 const GRACE_MS = 30 * 60_000
 /** The status shows at most this many problems. `muster volume list` shows all of them. */
 const PROBLEMS_MAX = 32
+
+export const SPARSE_HINT =
+  'free disk space, or install restic 0.15 or later there: restic 0.14 restores sparse files at their full size'
 
 export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
   const all = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
@@ -62,6 +65,18 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     )
   } else if (fault !== null)
     warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
+  if (backup?.isTooSparse)
+    warn(
+      `volume.sparse.${claim}`,
+      `${volume.machine} has too little disk space to restore the sparse files of ${claim}`,
+      SPARSE_HINT,
+    )
+  if (backup?.misfit && policy.method.kind === 'dump')
+    warn(
+      `volume.unfit.${claim}`,
+      `the backup of ${claim} has no new dump: ${backup.misfit}`,
+      `make ${COMMAND} write a file in the volume, and set ${DUMP_FILE} to its path relative to the volume`,
+    )
   if (backup?.misfit && policy.method.kind === 'paused')
     warn(
       `volume.unfit.${claim}`,

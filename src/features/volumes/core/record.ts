@@ -38,6 +38,9 @@ export type Order = Inferred<typeof orderSchema>
 export const savedSchema = z.object({
   kind: copyKindSchema,
   bytes: z.number().min(0),
+  diskBytes: z.number().min(0).optional(),
+  /** The machine's restic would restore sparse files at their full size, for which the disk has no space. */
+  isTooSparse: z.boolean().optional(),
   pausedMs: z.number().min(0),
   /** Why no consistent copy could be made, if the kind is `unfit`. */
   misfit: z.string().max(2_048).nullable(),

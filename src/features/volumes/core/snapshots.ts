@@ -14,6 +14,8 @@ export const snapshotSchema = z.object({
   at: z.number(),
   kind: copyKindSchema,
   bytes: z.number().min(0),
+  /** The allocated disk space, which is less than `bytes` if files are sparse. 0.3.0 did not record it. */
+  diskBytes: z.number().min(0).optional(),
   machine: z.string().max(253),
   /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),

@@ -18,21 +18,25 @@ export interface Container {
 const COMMAND_MS = 3_600_000
 /** The first byte of each message is its channel. This channel carries the command's result. */
 const STATUS_CHANNEL = 3
+const STDOUT_CHANNEL = 1
+/** Runs $0 with pipefail, so that `pg_dump | gzip` fails if pg_dump does. The sh of Debian 12 lacks that option. */
+const WITH_PIPEFAIL =
+  'for s in sh bash; do $s -o pipefail -c : && exec $s -o pipefail -c "$0"; done; exec sh -c "$0"'
 /** Kubernetes sends 32 KiB at a time. */
 const MESSAGE_BYTES_MAX = 1024 ** 2
 const statusSchema = z.object({ status: z.string(), message: z.string().default('') })
 
-/** Its output is dropped: it may hold the app's data or passwords, and the status is no place for those. */
+/** Returns the size of the standard output. The output is discarded, because it may contain app data or passwords. */
 export async function execInContainer(
   kubeconfig: string,
   target: Container,
   command: string,
   ended: AbortSignal,
-): Promise<void> {
+): Promise<number> {
   const { server, credentials } = parseKubeconfig(kubeconfig)
   const signal = AbortSignal.any([ended, AbortSignal.timeout(COMMAND_MS)])
-  const query = new URLSearchParams({ container: target.container, stderr: 'true' })
-  for (const word of ['sh', '-c', command]) query.append('command', word)
+  const query = new URLSearchParams({ container: target.container, stdout: 'true', stderr: 'true' })
+  for (const word of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', word)
   const failed = (why: string) =>
     new VolumeError(
       `its dump command failed in ${target.name}: ${why}`,
@@ -43,11 +47,13 @@ export async function execInContainer(
   socket.on('unexpected-response', (_, { statusCode }) =>
     socket.emit('error', failed(`Kubernetes answers with status ${statusCode}`)),
   )
+  let printedBytes = 0
   try {
     for await (const [data] of on(socket, 'message', { signal, close: ['close'] })) {
+      if (Buffer.isBuffer(data) && data[0] === STDOUT_CHANNEL) printedBytes += data.length - 1
       if (!Buffer.isBuffer(data) || data[0] !== STATUS_CHANNEL) continue
       const end = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
-      if (end?.status === 'Success') return
+      if (end?.status === 'Success') return printedBytes
       // The full message is not shown, because it quotes the command, which may contain a password.
       if (end !== undefined)
         throw failed(/exit code:? \d+/.exec(end.message)?.[0] ?? 'it could not be started with sh')

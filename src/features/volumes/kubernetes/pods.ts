@@ -4,19 +4,22 @@ import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kuberne
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { NamedWhy } from '../core/listing.ts'
 
-const writerOf = ({ containers }: Pod['spec'], volume: string): string | undefined =>
-  containers.find(({ volumeMounts }) =>
-    volumeMounts.some(({ name, readOnly }) => name === volume && !readOnly),
+const writerOf = ({ containers }: Pod['spec'], volume: string, wanted?: string): string | undefined =>
+  containers.find(
+    ({ name: container, volumeMounts }) =>
+      container === (wanted ?? container) &&
+      volumeMounts.some(({ name, readOnly }) => name === volume && !readOnly),
   )?.name
 
 /** Lists the unfinished pods that use the claim, which is given as `namespace/name`. */
-export async function podsUsing(api: Requests, claim: string) {
+export async function podsUsing(api: Requests, claim: string, containerName?: string) {
   const [namespace = '', claimName] = claim.split('/')
   const found = await mapPods(api, { namespace }, (pod) => {
     const { metadata, spec, status, isTerminating } = pod
     const volume = spec.volumes.find((each) => each.persistentVolumeClaim?.claimName === claimName)
     if (volume === undefined || pod.isFinished) return null
-    const container = status.phase === 'Running' && !isTerminating ? writerOf(spec, volume.name) : undefined
+    const container =
+      status.phase === 'Running' && !isTerminating ? writerOf(spec, volume.name, containerName) : undefined
     return {
       namespace,
       name: metadata.name,
@@ -25,7 +28,7 @@ export async function podsUsing(api: Requests, claim: string) {
       isBare: metadata.ownerReferences.length === 0,
       isLeaving: isTerminating,
       claims: claimsOf(pod),
-      /** The first running container that can write to the volume. */
+      /** The first running container that can write to the volume, and has `containerName` if that is given. */
       writer: container === undefined ? null : { namespace, name: metadata.name, container },
     }
   })

@@ -58,6 +58,7 @@ async function attempt(
   const pods = await writers()
   const copyRest = async (rest: Pace): Promise<void> => {
     const copied = await mirror.update(present, () => mappedInodes(pods), rest)
+    await mirror.removeStaleAttributes(copied, rest)
     // A difference means that a newly started pod or a host process wrote during the copy.
     if (!isSameTree(copied, await readTree(volume, rest)))
       throw new InconsistentCopy('a process that muster cannot pause writes to the volume')

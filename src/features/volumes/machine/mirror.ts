@@ -12,8 +12,10 @@ import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { bootId } from '../../../host/state/identity/fingerprint.ts'
-import { requireRoom } from '../room.ts'
+import { VolumeError } from '../errors.ts'
+import { NoRoom, requireRoom } from '../room.ts'
 import { type Pace, runTool } from '../tools.ts'
+import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
@@ -38,6 +40,7 @@ export class Mirror {
   #trusted = new Map<string, string>()
   /** Whether the file system supports reflinks, as XFS and btrfs do. */
   #clones = false
+  #bytesMax: number | null = null
 
   constructor(volume: string, directory: string, clock: Clock) {
     this.#clock = clock
@@ -53,8 +56,9 @@ export class Mirror {
     // Invalidate the stored stamps, in case the daemon crashes during the update.
     await writeFile(this.#stampsFile, 'null')
     const clone = `${this.#stampsFile}.clone`
+    this.#bytesMax = await foreignMirrorLimit(this.#volume)
     this.#clones = await copyFile(this.#stampsFile, clone, constants.COPYFILE_FICLONE_FORCE).then(
-      () => true,
+      () => this.#bytesMax === null,
       () => false,
     )
     await rm(clone, { force: true })
@@ -73,6 +77,11 @@ export class Mirror {
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await findMapped()
     const wanted = await readTree(this.#volume, pace)
+    if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax)
+      throw new NoRoom(
+        'the volume is or contains a mount point, so its mirror would be on another disk; use a subdirectory of the mounted disk as the volume',
+        '',
+      )
     if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
     const before = this.#trusted
     this.#trusted = new Map()
@@ -91,7 +100,7 @@ export class Mirror {
     }
     await forEach(deleted, this.path, ['rm', '-rf'], pace)
     const filling = [
-      '-ax',
+      '-a',
       '--update',
       '--remove-destination',
       '--reflink=auto',
@@ -109,6 +118,27 @@ export class Mirror {
     for (const [path, { stamp, inode, changedAt }] of wanted)
       if (changedAt < settledAt && !mapped.has(inode)) this.#trusted.set(path, stamp)
     return wanted
+  }
+
+  /** Removes the extended attributes that the volume no longer has. cp leaves them on directories and patched files. */
+  async removeStaleAttributes(volume: Tree, pace: Pace): Promise<void> {
+    const kept = [...volume].flatMap(([path, entry]) =>
+      entry.type === 'd' || isLargeFile(entry) ? `./${path}` : [],
+    )
+    const input = Buffer.from(['.', ...kept].join('\0'), 'latin1')
+    const args = [
+      '--xattrs',
+      '--existing',
+      '--size-only',
+      '--from0',
+      '--files-from=-',
+      this.#volume,
+      this.path,
+    ]
+    await runTool('rsync', args, { ...pace, input }).catch((error: unknown) => {
+      // rsync is not installed. A leftover attribute is no reason to give up a consistent backup.
+      if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
+    })
   }
 
   async #patch(
@@ -132,7 +162,13 @@ const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   entry.size >= PATCHED_MIN_BYTES &&
   2 * entry.diskBytes > entry.size
 
-const diskBytesOf = (tree: Tree): number => tree.values().reduce((sum, { diskBytes }) => sum + diskBytes, 0)
+/** Estimates the disk space of a copy. Hard links share their space, and space reserved past a file's end is not copied. */
+function diskBytesOf(tree: Tree): number {
+  const sizes = new Map(
+    tree.values().map(({ stamp, size, diskBytes }) => [stamp, Math.min(diskBytes, size + 4_096)]),
+  )
+  return sizes.values().reduce((sum, bytes) => sum + bytes, 0)
+}
 
 /** Runs a command on many paths. It ignores the abort signal, because killing xargs would leave the command running. */
 async function forEach(

@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { durationText } from '../../../core/base/setting-keys.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { InconsistentCopy } from '../errors.ts'
+import { readPaths } from './path-list.ts'
 
 const V1 = { control: 'freezer.state', on: 'FROZEN', off: 'THAWED', state: 'freezer.state', frozen: 'FROZEN' }
 const V2 = { control: 'cgroup.freeze', on: '1', off: '0', state: 'cgroup.events', frozen: 'frozen 1' }
@@ -73,7 +74,7 @@ export async function whilePaused(
 
 /** Thaws the cgroups that the file lists, in case the guard process was killed before it could. */
 export async function thawNoted(note: string): Promise<void> {
-  for (const pod of (await readFile(note, 'utf8').catch(() => '')).match(/^\/.+$/gm) ?? []) {
+  for (const pod of await readPaths(note)) {
     const { control, off } = freezerOf(pod)
     // The pod may be gone.
     await writeFile(join(pod, control), off, { flag: 'r+' }).catch(() => undefined)

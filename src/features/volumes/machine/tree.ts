@@ -1,4 +1,4 @@
-/** Lists a directory recursively. Paths are relative, and decoded as Latin-1 to preserve names that are not UTF-8. */
+/** Lists a directory recursively, across mounts. Paths are relative, and in Latin-1 to preserve every byte. */
 import { setImmediate } from 'node:timers/promises'
 import { InconsistentCopy } from '../errors.ts'
 import { type Pace, runTool } from '../tools.ts'
@@ -23,7 +23,7 @@ const ENTRIES_MAX = 500_000
 const ENTRIES_AT_ONCE = 10_000
 
 export async function readTree(directory: string, pace: Pace): Promise<Tree> {
-  const args = ['.', '-xdev', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
+  const args = ['.', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
   const output = await runTool('find', args, { ...pace, cwd: directory, isLive: true, encoding: 'latin1' })
   const fields = output.split('\0')
   if (fields.length > 2 * ENTRIES_MAX) throw new InconsistentCopy(`it has more than ${ENTRIES_MAX} files`)

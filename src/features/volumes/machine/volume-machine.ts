@@ -5,25 +5,31 @@
  *     DIR                      the volume
  *     DIR.aside-TIME           the data from before a restore or move; only an operator deletes it
  *     .muster/DIR/known        marks that muster has backed up or restored DIR on this disk
+ *     .muster/DIR/mounts       the mount points that must be mounted for a backup
  *     .muster/DIR/mirror/      see mirror.ts
  *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the order's ID once synced
  */
 import { existsSync } from 'node:fs'
-import { readdir, readFile, realpath, rename, stat } from 'node:fs/promises'
+import { readdir, realpath, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { Asks, CallHandlers } from '../calls.ts'
+import { SPARSE_HINT } from '../core/problems.ts'
 import type { Saved } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
 import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
-import { NoRoom, requireRoom, withinRoom } from '../room.ts'
-import { type Pace, removeTree, runTool } from '../tools.ts'
+import { hasRoom, NoRoom, requireRoom, withinRoom } from '../room.ts'
+import { type Pace, removeTree, runTool, sizeOf } from '../tools.ts'
+import { whyNoDump } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
+import { requireDisks, requireNoMounts } from './mounted-disks.ts'
+import { readPaths } from './path-list.ts'
 import { thawNoted } from './pause.ts'
+import { ASIDE_SUFFIX, SetAsideCopies } from './set-aside.ts'
 import { writersOf } from './writers.ts'
 
 /** A mirror that no backup has used for this long is deleted. */
@@ -33,6 +39,9 @@ const beside = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
 
 export class VolumeMachine {
+  readonly setAside: SetAsideCopies
+  /** The time of each volume's last `look` request, which a server sends just before it runs a dump command. */
+  readonly #lookedAt = new Map<string, number>()
   readonly #directory: string
   readonly #cgroups: string
   readonly #clock: Clock
@@ -50,44 +59,55 @@ export class VolumeMachine {
     this.#cgroups = cgroups
     this.#pauseNote = join(directory, 'paused')
     this.#mirrorsFile = join(directory, 'mirrors')
+    this.setAside = new SetAsideCopies(join(directory, 'directories'))
     void this.#copies.run(() => thawNoted(this.#pauseNote)).catch(() => undefined)
   }
 
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
-    look: this.#queued(async ({ path }) =>
-      !existsSync(path) ? 'missing' : existsSync(beside(path, 'known')) ? 'known' : 'unknown',
-    ),
+    look: this.#queued(async ({ path }) => {
+      this.#lookedAt.set(path, this.#clock.now())
+      return !existsSync(path) ? 'missing' : existsSync(beside(path, 'known')) ? 'known' : 'unknown'
+    }),
     save: this.#queued((request, signal) => this.#save(request, signal)),
     clear: this.#queued(clear),
     fetch: this.#queued(fetchBeside),
     swap: this.#queued((request) => this.#swap(request)),
     retire: this.#queued(async ({ path }) => {
       await this.#requireUnused(path)
-      const aside = await moveAside(path, this.#clock)
+      const aside = await this.setAside.add(path, this.#clock.now())
       await removeTree(beside(path))
       return aside
     }),
   }
 
-  /** Deletes a mirror if its volume is gone, if it is unused, or if its disk is nearly full. */
+  /** Deletes a mirror if its volume is gone, if it is unused, or if its disk is nearly full. Also finds set-aside copies. */
   async sweep(): Promise<void> {
-    for (const path of await this.#mirrored()) {
+    const mirrored = await readPaths(this.#mirrorsFile)
+    for (const path of mirrored) {
       const isNeedless = async (): Promise<boolean> => {
         const stamps = await stat(beside(path, 'mirror', 'stamps.json')).catch(() => null)
         if (stamps === null || !existsSync(path) || this.#clock.now() - stamps.mtimeMs > UNUSED_MS)
           return true
-        return await requireRoom(path, 0, 'backup').then(
-          () => false,
-          () => true,
-        )
+        return !(await hasRoom(path, 0, 'backup'))
       }
       if (existsSync(beside(path, 'mirror')) && (await isNeedless()))
         await this.#queueOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
     }
+    await this.setAside.track(mirrored)
+    await this.setAside.scan()
   }
 
-  async #mirrored(): Promise<string[]> {
-    return (await readFile(this.#mirrorsFile, 'utf8').catch(() => '')).match(/^\/.+$/gm) ?? []
+  /** Deletes a set-aside copy. It waits for a swap of the same volume, which may rename the copy back. */
+  discard(path: string, signal: AbortSignal): Promise<void> {
+    return this.#queueOf(path.replace(ASIDE_SUFFIX, '')).run(async () => {
+      if (!(await this.setAside.scan()).includes(path))
+        throw new VolumeError(`${path} is not a set-aside copy`, 'see `muster volume list --set-aside`')
+      await this.#requireUnused(path)
+      await requireNoMounts(path, 'unmount it first')
+      // removeTree would stop at a btrfs subvolume.
+      await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
+      await this.setAside.scan()
+    })
   }
 
   #queueOf(path: string): SerialQueue {
@@ -113,28 +133,38 @@ export class VolumeMachine {
     signal: AbortSignal,
   ): Promise<Saved> {
     const pace = { signal, isUrgent }
-    await requireRestic(pace)
+    const { restoresSparse } = await requireRestic(pace)
+    await requireDisks(path, beside(path, 'mounts'))
     await markKnown(path)
     if (method.kind === 'stopped') await this.#requireUnused(path)
+    const misfit =
+      method.kind === 'dump'
+        ? await whyNoDump(path, method, this.#lookedAt.get(path) ?? this.#clock.now(), pace)
+        : null
     const { source, ...saved } =
       method.kind === 'paused'
         ? await this.#copies.run(() => this.#copy(path, method.pauseMs, pace))
         : ({
             source: path,
-            kind: method.kind === 'stopped' ? 'consistent' : method.kind,
+            kind: misfit !== null ? 'unfit' : method.kind === 'stopped' ? 'consistent' : method.kind,
             pausedMs: 0,
-            misfit: null,
+            misfit,
           } as const)
-    const bytes = Number.parseInt(await runTool('du', ['-sbx', source], { ...pace, isLive: true }), 10)
+    const bytes = await sizeOf(source, 'apparent', pace)
+    const diskBytes = await sizeOf(source, 'allocated', pace)
     // restic detects changes by timestamps, which miss mmap writes. A move must lose nothing, so it rereads all files.
     const distrustsTimes = method.kind === 'stopped'
     await saveDirectory(
       repository,
       source,
-      { ...about, kind: saved.kind, bytes },
+      { ...about, kind: saved.kind, bytes, diskBytes },
       { ...pace, distrustsTimes },
     )
-    return { ...saved, bytes }
+    // If a disk disappeared during the backup, this error makes the server discard the snapshot.
+    await requireDisks(path, beside(path, 'mounts'))
+    const isTooSparse =
+      !restoresSparse && bytes > diskBytes && !(await hasRoom(path, bytes - diskBytes, 'restore'))
+    return { ...saved, bytes, diskBytes, isTooSparse }
   }
 
   async #copy(
@@ -144,7 +174,9 @@ export class VolumeMachine {
   ): Promise<Omit<Saved, 'bytes'> & { source: string }> {
     const directory = beside(volume, 'mirror')
     try {
-      const mirrored = (await this.#mirrored()).filter((path) => existsSync(beside(path, 'mirror')))
+      const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
+        existsSync(beside(path, 'mirror')),
+      )
       await makeDirectoryDurably(this.#directory)
       if (!mirrored.includes(volume)) await writeDurably(this.#mirrorsFile, [...mirrored, volume].join('\n'))
       const { path, pausedMs } = await withinRoom(beside(volume), 'backup', pace.signal, (signal) =>
@@ -175,7 +207,7 @@ export class VolumeMachine {
     if (restored === undefined) return null
     await this.#requireUnused(path)
     await markKnown(path)
-    const aside = await moveAside(path, this.#clock)
+    const aside = await this.setAside.add(path, this.#clock.now())
     try {
       await rename(join(incoming, restored), path)
     } catch (error) {
@@ -183,6 +215,7 @@ export class VolumeMachine {
       throw error
     }
     await syncDirectory(dirname(path))
+    await rm(beside(path, 'mounts'), { force: true })
     await syncDirectory(incoming)
     return aside
   }
@@ -198,17 +231,19 @@ async function markKnown(path: string): Promise<void> {
   if (!existsSync(beside(path, 'known'))) await writeDurably(beside(path, 'known'), '')
 }
 
-async function clear({ path, bytes }: Asks<'clear'>, signal: AbortSignal): Promise<null> {
-  await requireRestic({ signal, isUrgent: true })
+async function clear({ path, bytes, diskBytes = bytes }: Asks<'clear'>, signal: AbortSignal): Promise<null> {
+  const { restoresSparse } = await requireRestic({ signal, isUrgent: true })
+  const needed = restoresSparse ? Math.min(bytes, diskBytes) : bytes
   await makeDirectoryDurably(beside(path))
-  if (existsSync(path) && (await stat(path)).dev !== (await stat(beside(path))).dev)
-    throw new VolumeError(
-      `${path} is a mount point, which cannot be moved aside`,
-      'restore it with plain restic (docs/volumes.md)',
-    )
+  await requireNoMounts(
+    path,
+    'muster cannot set it aside: unmount it, or copy the files back with `muster volume get`',
+  )
   await removeTree(beside(path, 'incoming'))
-  await requireRoom(beside(path), bytes, 'restore').catch(() => removeTree(beside(path, 'mirror')))
-  await requireRoom(beside(path), bytes, 'restore')
+  if (!(await hasRoom(beside(path), needed, 'restore'))) await removeTree(beside(path, 'mirror'))
+  await requireRoom(beside(path), needed, 'restore').catch((error: unknown) => {
+    throw needed > diskBytes ? new NoRoom(errorText(error), SPARSE_HINT) : error
+  })
   return null
 }
 
@@ -233,12 +268,4 @@ async function fetchBeside(
   } finally {
     await removeTree(part)
   }
-}
-
-async function moveAside(path: string, clock: Clock): Promise<string | null> {
-  if (!existsSync(path)) return null
-  const aside = `${path}.aside-${new Date(clock.now()).toISOString().replaceAll(/[-:]/g, '')}`
-  await rename(path, aside)
-  await syncDirectory(dirname(path))
-  return aside
 }

@@ -1,0 +1,21 @@
+/** Runs a volume's dump command in a container of its app. */
+import { COMMAND, CONTAINER, type Method } from '../core/policy.ts'
+import { VolumeError } from '../errors.ts'
+import { podsUsing } from '../kubernetes/pods.ts'
+import type { BackupServer } from './backup-server.ts'
+
+/** Returns the method to send to the volume's machine, which checks that the dump was written. */
+export async function dump(
+  { api, exec }: BackupServer,
+  claim: string,
+  method: Extract<Method, { kind: 'dump' }>,
+  signal: AbortSignal,
+): Promise<Method> {
+  const [container] = (await podsUsing(api, claim, method.container)).flatMap(({ writer }) => writer ?? [])
+  if (container === undefined)
+    throw new VolumeError(
+      `no running container ${method.container ? `named ${method.container} ` : ''}can write a dump to the volume`,
+      `start the app, or ${method.container ? `correct the annotation ${CONTAINER}` : `remove the annotation ${COMMAND}`}`,
+    )
+  return { ...method, printedBytes: await exec(container, method.command, signal) }
+}

@@ -1,0 +1,24 @@
+/** Checks that a dump command wrote its dump into the volume. */
+import { join } from 'node:path'
+import type { Method } from '../core/policy.ts'
+import { type Pace, runTool } from '../tools.ts'
+
+/** More output than this is taken to be the dump itself, not progress messages. */
+const PRINTED_BYTES_MAX = 64 * 1024
+/** Some file systems round timestamps down to whole seconds. */
+const TIMESTAMP_MS = 1_000
+
+/** Returns why the volume has no new dump, or null. Without `file`, any write to the volume counts as the dump. */
+export async function whyNoDump(
+  volume: string,
+  { file, printedBytes = 0 }: Extract<Method, { kind: 'dump' }>,
+  startedAt: number,
+  pace: Pace,
+): Promise<string | null> {
+  if (file === undefined && printedBytes > PRINTED_BYTES_MAX)
+    return 'its dump command seems to print the dump instead of writing it to a file'
+  const written = ['-type', 'f', '-size', '+0', '-newerct', `@${(startedAt - TIMESTAMP_MS) / 1_000}`]
+  const target = join(volume, join('/', file ?? ''))
+  const found = await runTool('find', [target, ...written, '-print', '-quit'], { ...pace, isLive: true })
+  return found === '' ? `its dump command wrote nothing to ${file?.slice(0, 500) ?? 'the volume'}` : null
+}

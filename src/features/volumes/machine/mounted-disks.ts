@@ -1,0 +1,50 @@
+/** Checks the file systems that are mounted at or inside a volume. */
+import { readFile, statfs } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { VolumeError } from '../errors.ts'
+import { addPaths, readPaths } from './path-list.ts'
+
+/** The share of a disk that the mirror of another disk's data may use. */
+const FOREIGN_MIRROR_SHARE = 0.1
+
+export const isWithin = (path: string, directory: string): boolean =>
+  `${path}/`.startsWith(join(directory, '/'))
+const readMounts = async (): Promise<Mount[]> =>
+  parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
+const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
+
+/**
+ * Throws if a disk of the volume is missing, because its empty mount point must not become the newest backup.
+ * @param file records the mount points that earlier backups saw
+ */
+export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
+  const mounted = (await mountsWithin(volume)).map(({ point }) => point)
+  const entries = (await readFile(fstab, 'utf8').catch(() => '')).matchAll(
+    /^\s*[^#\s]+\s+(\/\S*)(?!.*noauto)/gm,
+  )
+  const configured = [...entries].map(([, point = '']) => resolve(point.replaceAll('\\040', ' ')))
+  const missing = [...configured, ...(await readPaths(file))].find(
+    (point) => isWithin(point, volume) && !mounted.includes(point),
+  )
+  if (missing !== undefined)
+    throw new VolumeError(
+      `the disk at ${missing} is not mounted`,
+      `mount it; if you removed the disk on purpose, delete its line from ${configured.includes(missing) ? fstab : file}`,
+    )
+  await addPaths(file, mounted)
+}
+
+/** Renaming or deleting a directory would also move or erase the file systems that are mounted in it. */
+export async function requireNoMounts(path: string, hint: string): Promise<void> {
+  const [mount] = await mountsWithin(path)
+  if (mount !== undefined) throw new VolumeError(`${mount.point} is a mount point`, hint)
+}
+
+/** Returns the size limit for the mirror of a volume that has data on another disk, or null for other volumes. */
+export async function foreignMirrorLimit(volume: string): Promise<number | null> {
+  const outer = mountOf(await readMounts(), dirname(volume))
+  if ((await mountsWithin(volume)).every(({ source }) => source === outer?.source)) return null
+  const { blocks, bsize } = await statfs(dirname(volume))
+  return FOREIGN_MIRROR_SHARE * blocks * bsize
+}

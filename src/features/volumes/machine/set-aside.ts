@@ -1,0 +1,58 @@
+/** Manages the copies named DIR.aside-TIME, which hold a volume's data from before a restore or move. */
+import { existsSync } from 'node:fs'
+import { readdir, rename } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { syncDirectory } from '../../../host/base/files/durable-file.ts'
+import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { addPaths, readPaths } from './path-list.ts'
+
+export const ASIDE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
+const PROBLEMS_MAX = 16
+const timeOf = (path: string): string => ASIDE_SUFFIX.exec(path)?.[1] ?? ''
+
+export class SetAsideCopies {
+  readonly #file: string
+  readonly #writes = new SerialQueue()
+  #paths: readonly string[] = []
+
+  /** @param file lists the directories that are searched for copies */
+  constructor(file: string) {
+    this.#file = file
+  }
+
+  /** Adds the parent directories of these volumes to the search. */
+  track(volumes: readonly string[]): Promise<void> {
+    return this.#writes.run(() => addPaths(this.#file, volumes.map(dirname)))
+  }
+
+  /** Sets a volume's directory aside, and returns its new path, or null if it does not exist. */
+  async add(volume: string, now: number): Promise<string | null> {
+    if (!existsSync(volume)) return null
+    await this.track([volume])
+    const aside = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
+    await rename(volume, aside)
+    await syncDirectory(dirname(volume))
+    return aside
+  }
+
+  /** Returns the paths of all copies, oldest first. */
+  async scan(): Promise<readonly string[]> {
+    const paths: string[] = []
+    for (const directory of (await readPaths(this.#file)).filter(existsSync))
+      for (const entry of await readdir(directory, { withFileTypes: true }))
+        if (entry.isDirectory() && ASIDE_SUFFIX.test(entry.name)) paths.push(join(directory, entry.name))
+    this.#paths = paths.sort((a, b) => timeOf(a).localeCompare(timeOf(b)))
+    return paths
+  }
+
+  /** Reports the newest copies of the last scan. Each of these problems raises one event. */
+  problems(): HostProblem[] {
+    return this.#paths.slice(-PROBLEMS_MAX).map((path) => ({
+      code: `volume.set-aside.${timeOf(path)}`,
+      severity: 'info',
+      message: `a volume's previous data was set aside in ${path}; it may have changes that are in no backup`,
+      hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
+    }))
+  }
+}

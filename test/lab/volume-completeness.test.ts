@@ -1,0 +1,88 @@
+/** Checks with the real restic that a backup is complete, or reports what it lacks. */
+import { expect, it } from 'vitest'
+import { createRig, PACE } from '../../lab/volumes/rig.ts'
+import { whyNoDump } from '../../src/features/volumes/machine/check-dump.ts'
+import { requireDisks } from '../../src/features/volumes/machine/mounted-disks.ts'
+import {
+  copySnapshots,
+  createRepository,
+  DamagedRepository,
+  listSnapshots,
+  readBack,
+  requireRestic,
+} from '../../src/features/volumes/restic.ts'
+
+it('backs up subvolumes and mounts, and refuses while a disk is missing', async () => {
+  await using rig = await createRig({ type: 'btrfs', size: '400M' })
+  const { path } = rig
+  await rig.sh(
+    'btrfs subvolume create photos; mkdir usb; mount -t tmpfs usb usb; echo 1 >photos/a; echo 2 >usb/b',
+    path,
+  )
+  const { kind, snapshot } = await rig.save()
+  expect([kind, await rig.sh('cat photos/a usb/b', await rig.restore(snapshot))]).toEqual([
+    'consistent',
+    '1\n2',
+  ])
+  await expect(rig.fetch(snapshot, path)).rejects.toThrow('usb is a mount point')
+  await rig.sh('umount usb', path)
+  await expect(rig.save()).rejects.toThrow('usb is not mounted')
+
+  await rig.sh(
+    'sed -i /usb/d disk/.muster/till/mounts; mount -t tmpfs usb disk/till; fallocate -l 45M disk/till/large',
+  )
+  expect(await rig.save()).toMatchObject({ kind: 'unfit', misfit: expect.stringContaining('another disk') })
+  expect(await rig.sh('umount disk/till; ls disk/.muster/till')).toBe('known\nmounts')
+  await expect(rig.save()).rejects.toThrow('till is not mounted')
+
+  await rig.sh(
+    `printf '%s ext4 %s\\n' '#a ${path}/a' ro 'b ${path}/b' noauto 'c ${path}2' ro 'd ${path}/d/' nofail >fstab`,
+  )
+  await expect(requireDisks(path, `${rig.scratch}/none`, `${rig.scratch}/fstab`)).rejects.toThrow(
+    'till/d is not mounted',
+  )
+})
+
+it('counts the space of hard links once, and restores a sparse file or warns with volume.sparse', async () => {
+  await using rig = await createRig({ size: '32M' })
+  await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
+  const { restoresSparse } = await requireRestic(PACE)
+  const saved = await rig.save()
+  expect(saved).toMatchObject({ kind: 'consistent', isTooSparse: !restoresSparse })
+  const clear = () => rig.machine.handlers.clear({ ...saved, path: rig.path }, PACE.signal)
+  if (!restoresSparse) {
+    await expect(clear()).rejects.toMatchObject({ hint: expect.stringContaining('restic 0.15') })
+    await rig.sh('umount disk; truncate -s 128M disk.img; resize2fs -f disk.img; mount -o loop disk.img disk')
+  }
+  await clear()
+  expect(await rig.sh('stat -c "%s %b" index', await rig.restore(saved.snapshot))).toBe(`${33 * 2 ** 20} 0`)
+})
+
+it('reports a dump that wrote nothing, and a snapshot that restic cannot read', async () => {
+  await using rig = await createRig({ size: '64M' })
+  const { path, repository } = rig
+  const method = { kind: 'dump', command: '' } as const
+  await rig.machine.handlers.look({ path }, PACE.signal)
+  await rig.sh(': >empty.sql', path)
+  const first = await rig.save(method)
+  expect(first).toMatchObject({ kind: 'unfit', misfit: 'its dump command wrote nothing to the volume' })
+  await rig.sh('echo rows >dump.sql', path)
+  const second = await rig.save({ ...method, file: 'dump.sql', printedBytes: 1e6 })
+  expect(second.kind).toBe('dump')
+  for (const file of ['empty.sql', 'missing.sql', '../../disk.img'])
+    expect(await whyNoDump(path, { ...method, file }, 1e6, PACE)).toContain(`nothing to ${file}`)
+  expect(await whyNoDump(path, method, Date.now() + 2_000, PACE)).toContain('wrote nothing')
+  expect(await whyNoDump(path, { ...method, printedBytes: 1e6 }, 1e6, PACE)).toContain('print the dump')
+
+  const other = { ...repository, address: `${rig.scratch}/other` }
+  await expect(readBack(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
+  await createRepository(other, PACE)
+  await rig.sh(`truncate -s 100 snapshots/${second.snapshot}`, repository.address)
+  await Promise.all([
+    expect(listSnapshots(repository, PACE)).rejects.toMatchObject({ readable: [{ id: first.snapshot }] }),
+    expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository),
+    ...[[], [second.snapshot]].map((ids) =>
+      expect(copySnapshots(repository, other, ids, PACE)).rejects.toThrow('load snapshot'),
+    ),
+  ])
+})
