@@ -1,5 +1,5 @@
 /**
- * How a node is put together. Parts report to the core and carry out its decisions; nothing is decided here.
+ * Starts the daemon's components in dependency order. They report facts to the core, which makes all decisions.
  *
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
@@ -28,7 +28,7 @@ import { handleSignals } from './daemon/signals.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
 import { growPersistent } from './os/kairos/grow-persistent.ts'
 
-/** @returns the exit code: 0 after a requested stop. The caller ends the process, whatever still runs. */
+/** Runs the daemon and returns its exit code. The caller must exit the process, because some work may still run. */
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {
   nameProcess()
   const config = readConfig({ ...inputs, mayBeMember: true })
@@ -36,22 +36,23 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
   const ended = Promise.withResolvers<DaemonExit>()
   const metrics = createMetrics()
   handleSignals(log, metrics, ended.resolve)
-  const tellReady = takeNotifySocket(process.env, log)
+  const notifyReady = takeNotifySocket(process.env, log)
   const starting = startDaemon({ config, version, log, metrics, end: ended.resolve })
-  return await runUntilEnded(starting, ended.promise, log, tellReady)
+  return await runUntilEnded(starting, ended.promise, log, notifyReady)
 }
 
 async function startDaemon(given: DaemonOptions): Promise<Daemon> {
-  // Before anything is stored there, or measures its free space.
-  const ungrown = process.getuid?.() === 0 && isKairos('/') ? await growPersistent(given.log.write) : []
+  // Grow the data partition before any component writes to it or measures its free space.
+  const resizeProblems =
+    process.getuid?.() === 0 && isKairos('/') ? await growPersistent(given.log.write) : []
   const base = await openContext(given)
-  base.problems.push(() => ungrown)
+  base.problems.push(() => resizeProblems)
   const { opened, keep, log, identity } = base
   try {
     const mesh = startMeshParts(base)
     const checks = await runFirstChecks(base)
     const files = await startFileParts(base)
-    // Nothing is awaited from here until the features run, so no part can act before their vetoes are in place.
+    // Do not await until the features have started, so that no component acts before the features can veto it.
     const distribution = startDatastore(base, files)
     const serving = startServingPart(base, distribution)
     const system = startSystemParts(base, files, distribution, serving)
@@ -67,9 +68,9 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
 
     const api = await openApi(base, view)
     try {
-      // Without its state a node only reports what is wrong.
+      // A node with damaged state stays off the network, and only reports the damage.
       if (base.damaged === null) await openNetwork(base, mesh, core)
-      // Before the network, by which the others hear of it.
+      // Cleanup runs in reverse order, so the shared address is handed over while the network is still open.
       opened.defer(() => mesh.sharedAddress.handOver(() => core.driver.handle({ kind: 'address.leave' })))
     } catch (error) {
       await api.close()

@@ -114,7 +114,9 @@ step('one alone stays shut and says for whom it waits, which is no failed boot',
 step('two come up without the third, and then neither may be removed', async () => {
   await b.powerOn()
   await ready('a', 'b')
-  await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow('would open the disk of a')
+  await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow(
+    'could unlock the disk of a',
+  )
 })
 
 step(

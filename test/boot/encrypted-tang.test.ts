@@ -68,7 +68,7 @@ step('an upgrade does not reboot it while the server is away', async () => {
   await untilProblems('disk.locked-out.a')
   expect(await upgrade('--with-config')).toMatchObject({
     state: 'halted',
-    reason: expect.stringContaining('no keeper would open its disk'),
+    reason: expect.stringContaining('no unlock server could unlock'),
   })
   endTang = site.startTang()
 })

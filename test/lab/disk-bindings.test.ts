@@ -9,7 +9,7 @@ import { freePort } from '../../lab/machines/free-port.ts'
 import { until } from '../../lab/machines/until.ts'
 import { Binder } from '../../src/features/disk-encryption/binder.ts'
 import { diskProblems } from '../../src/features/disk-encryption/core/lock-out.ts'
-import type { BackupServer } from '../../src/features/disk-encryption/core/unlock-servers.ts'
+import type { UnlockServer } from '../../src/features/disk-encryption/core/unlock-servers.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { checkDisk, openByRecoveryKey, unlockWithServers } from '../../src/features/disk-encryption/unlock.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
@@ -58,10 +58,10 @@ async function startTang() {
   return { id: `http://${address}`, name: address, keys, hang: () => server.kill('SIGSTOP') }
 }
 
-const binderFor = (tang: BackupServer[] | null) =>
+const binderFor = (tang: UnlockServer[] | null) =>
   new Binder({
     ...{ places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
-    surroundings: () => ({ self: 'a', others: [], departed: [] }),
+    clusterView: () => ({ self: 'a', others: [], departed: [] }),
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })
 const opens = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))

@@ -110,7 +110,7 @@ it('refuses to remove or reset the last keeper', async () => {
     await a.muster(['node', 'remove', 'b', '--yes']),
     await b.muster(['reset', '--yes']),
   ])
-    expect(stderr).toContain('would open the disk of a')
+    expect(stderr).toContain('could unlock the disk of a')
 })
 
 it('says on another machine who could not start', async () => {

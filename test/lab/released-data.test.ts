@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
 import { Clevis } from '../../src/features/disk-encryption/clevis.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
-import { KeptKeys } from '../../src/features/disk-encryption/tang-keys.ts'
+import { TangKeys } from '../../src/features/disk-encryption/tang-keys.ts'
 import { checkDisk, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { listSnapshots, readBack, restoreSnapshot } from '../../src/features/volumes/restic.ts'
@@ -61,7 +61,7 @@ it('unlocks the disk with its recovery key, and with the tang keys that another 
   await execa('gunzip', [`${places.device}.gz`])
   await openByRecoveryKey(places.device, readFileSync(join(FIXTURE, 'disk/recovery-key'), 'utf8'), null)
 
-  const { key } = await new KeptKeys(places).offerFor('a')
+  const { key } = await new TangKeys(places).offerFor('a')
   expect((await new Luks(places.device).read()).bindings).toMatchObject([{ owner: 'a', key }])
 
   // The binding fixes the port, so each test process uses a loopback address of its own.

@@ -1,4 +1,4 @@
-/** Brings this machine's bindings to what features/disk-encryption/core/unlock-servers.ts wants. Nothing is stored that has not just worked. */
+/** Updates the bindings in this machine's LUKS2 header. A new binding is stored only after a test decryption. */
 
 import { readFile } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -8,22 +8,22 @@ import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Clevis, type Offer } from './clevis.ts'
 import type { DiskReport } from './core/lock-out.ts'
 import {
-  type BackupServer,
+  type ClusterView,
   isTang,
-  type Surroundings,
   settle,
+  type UnlockServer,
   wantedUnlockServers,
 } from './core/unlock-servers.ts'
 import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
 
-/** In between it is enough that the keeper is found, with that key. */
-const TRIAL_MS = 24 * 3_600_000
+/** How often a key slot is fully tested. In between, muster only checks that the unlock server still has the key. */
+const FULL_TEST_MS = 24 * 3_600_000
 
 export interface BinderOptions {
   readonly places: DiskPlaces
-  surroundings(): Omit<Surroundings, 'tang'>
-  /** Null if the machine's file does not say: a slip there must not change who opens the disk. */
-  tang(): readonly BackupServer[] | null
+  clusterView(): Omit<ClusterView, 'tang'>
+  /** The configured Tang servers. Null keeps the current ones, so that a broken cloud-config changes no binding. */
+  tang(): readonly UnlockServer[] | null
   askOffer(id: string): Promise<Offer>
   readonly signal: AbortSignal
   readonly clock: Clock
@@ -34,9 +34,9 @@ export class Binder {
   readonly #options: BinderOptions
   readonly #luks: Luks
   readonly #clevis: Clevis
-  /** When each slot last opened the disk, by its JWE. */
-  readonly #heldAt = new Map<string, number>()
-  /** Null until it is known. */
+  /** The monotonic time of each key slot's last successful test, indexed by the slot's encrypted passphrase (JWE). */
+  readonly #verifiedAt = new Map<string, number>()
+  /** The disk's state after the last pass, or null while it is unknown. */
   report: DiskReport | null = null
 
   constructor(options: BinderOptions) {
@@ -46,29 +46,29 @@ export class Binder {
   }
 
   async reconcile(): Promise<DiskReport> {
-    const { surroundings, places, signal, log } = this.#options
+    const { clusterView, places, signal, log } = this.#options
     const header = await this.#luks.read()
     const { clearKey, recovery } = header
-    const takesRecoveryKey = recovery !== undefined && (await this.#tryRecovery(recovery.jwe))
+    const takesRecoveryKey = recovery !== undefined && (await this.#verifyRecoverySlot(recovery.jwe))
     if (clearKey) this.report ??= { hasClearKey: true, takesRecoveryKey, keepers: [], fault: null }
     const bindings: StoredBinding[] = [...header.bindings]
     const tang = this.#options.tang() ?? bindings.map(({ keeper }) => keeper).filter(isTang)
-    await Promise.all(bindings.map((binding) => this.#try(binding)))
+    await Promise.all(bindings.map((binding) => this.#verify(binding)))
     const best: StoredBinding[] = []
     let fault: string | null = null
-    for (const keeper of wantedUnlockServers({ ...surroundings(), tang }, bindings)) {
+    for (const server of wantedUnlockServers({ ...clusterView(), tang }, bindings)) {
       try {
-        const binding = await this.#bindingTo(keeper, bindings)
+        const binding = await this.#bindingTo(server, bindings)
         if (!bindings.includes(binding)) bindings.push(binding)
         best.push(binding)
       } catch (error) {
-        fault ??= `${keeper.name}: ${errorText(error)}`.slice(0, 500)
+        fault ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
       }
     }
     signal.throwIfAborted()
-    // A keeper may have left meanwhile.
+    // Read the membership again, because an unlock server may have left the cluster during this pass.
     const { hasClearKey, drop } = settle(
-      { ...surroundings(), tang },
+      { ...clusterView(), tang },
       { bindings, hasClearKey: clearKey !== undefined },
       best,
     )
@@ -81,53 +81,55 @@ export class Binder {
       keeper: { id, name },
       jwe,
     } of bindings.filter((binding) => !drop.includes(binding)))
-      if (!keepers.get(id)?.opens) keepers.set(id, { id, name, opens: this.#heldAt.has(jwe) })
+      if (!keepers.get(id)?.opens) keepers.set(id, { id, name, opens: this.#verifiedAt.has(jwe) })
     this.report = { hasClearKey, takesRecoveryKey, keepers: [...keepers.values()], fault }
     return this.report
   }
 
   #isFresh(jwe: string): boolean {
-    return this.#options.clock.monotonic() - (this.#heldAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < TRIAL_MS
+    return (
+      this.#options.clock.monotonic() - (this.#verifiedAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < FULL_TEST_MS
+    )
   }
 
-  /** By the passphrase that the recovery key would give. */
-  async #tryRecovery(jwe: string): Promise<boolean> {
+  /** Tests the recovery key's slot with the stored passphrase, because the recovery key is not on the machine. */
+  async #verifyRecoverySlot(jwe: string): Promise<boolean> {
     if (this.#isFresh(jwe)) return true
     try {
       await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.places.passphrase, 'utf8'), null)
-      this.#heldAt.set(jwe, this.#options.clock.monotonic())
+      this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
       return true
     } catch {
       return false
     }
   }
 
-  async #try(binding: StoredBinding): Promise<void> {
+  async #verify(binding: StoredBinding): Promise<void> {
     const { slot, keeper, key, jwe } = binding
     const isFresh = this.#isFresh(jwe)
     try {
       if (isFresh && !isTang(keeper)) return void (await this.#clevis.find(key))
       if (isFresh && (await this.#clevis.offerOf(keeper)).key === key) return
       await this.#luks.open(slot, await this.#clevis.decrypt(binding), null)
-      this.#heldAt.set(jwe, this.#options.clock.monotonic())
+      this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
     } catch {
-      this.#heldAt.delete(jwe)
+      this.#verifiedAt.delete(jwe)
     }
   }
 
-  /** One of these that holds with the keeper's present key, or else a new one. */
-  async #bindingTo(keeper: BackupServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
-    const { surroundings, askOffer, places, log } = this.#options
-    const { self } = surroundings()
-    const { id, name, thumbprint } = keeper
-    const ofServer = isTang(keeper) ? await this.#clevis.offerOf(keeper) : null
+  /** Returns a working binding to the server's current key, and creates that binding if the disk has none. */
+  async #bindingTo(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
+    const { clusterView, askOffer, places, log } = this.#options
+    const { self } = clusterView()
+    const { id, name, thumbprint } = server
+    const tangOffer = isTang(server) ? await this.#clevis.offerOf(server) : null
     const known = bindings
-      .filter((one) => one.keeper.id === id && one.keeper.name === name && this.#heldAt.has(one.jwe))
-      .find(({ owner, key }) => (ofServer ? key === ofServer.key : owner === self))
+      .filter((one) => one.keeper.id === id && one.keeper.name === name && this.#verifiedAt.has(one.jwe))
+      .find(({ owner, key }) => (tangOffer ? key === tangOffer.key : owner === self))
     if (known) return known
-    const offer = ofServer ?? (await askOffer(id))
-    if (!ofServer) await this.#clevis.find(offer.key)
-    const jwe = await this.#clevis.encrypt(newPassphrase(), keeper, offer)
+    const offer = tangOffer ?? (await askOffer(id))
+    if (!tangOffer) await this.#clevis.find(offer.key)
+    const jwe = await this.#clevis.encrypt(newPassphrase(), server, offer)
     const token = {
       type: 'muster-binding',
       keeper: { id, name, thumbprint },
@@ -136,7 +138,7 @@ export class Binder {
       jwe,
     } as const
     const slot = await this.#luks.add(token, await this.#clevis.decrypt(token), places.passphrase)
-    this.#heldAt.set(jwe, this.#options.clock.monotonic())
+    this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
     log('info', 'disk.bound', { keeper: name })
     return { ...token, slot }
   }

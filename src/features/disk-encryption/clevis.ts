@@ -1,4 +1,4 @@
-/** Encrypts a passphrase to a keeper, and gets it back. A machine and a tang server differ only in how they are found. */
+/** Encrypts and decrypts passphrases with Clevis. Cluster members are found by broadcast, and Tang servers by URL. */
 import { hash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,21 +6,21 @@ import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
 import { UNLOCK_SERVER_PORT } from '../../host/os/encrypted-layout/paths.ts'
-import { type BackupServer, isTang } from './core/unlock-servers.ts'
+import { isTang, type UnlockServer } from './core/unlock-servers.ts'
 import { findUnlockServer } from './find-unlock-server.ts'
 import type { StoredBinding } from './luks.ts'
-import { inFolder, runTool } from './tools.ts'
+import { runTool, withTempDirectory } from './tools.ts'
 
 export const offerSchema = z.object({
   key: z.string().regex(/^[\w.-]{1,128}$/),
-  /** tang's signed list of its public keys. */
+  /** The Tang server's signed list of its public keys. */
   advertisement: z.looseObject({ payload: z.string().max(4_096) }),
 })
 export type Offer = z.infer<typeof offerSchema>
 
-/** clevis seals the URL in, and DHCP changes addresses. So curl is told each time where this one leads. */
-const ANY_MACHINE = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
-/** By itself clevis waits for a silent server without end. */
+/** A placeholder that curl maps to a member's current IP address. Clevis stores the URL, but DHCP changes addresses. */
+const MEMBER_URL = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
+/** curl settings for Clevis, which otherwise waits indefinitely for a server that does not respond. */
 const CURL = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'
 
 export class Clevis {
@@ -32,16 +32,16 @@ export class Clevis {
     this.#signal = signal
   }
 
-  async offerOf({ id: url }: BackupServer): Promise<Offer> {
+  async offerOf({ id: url }: UnlockServer): Promise<Offer> {
     const text = await this.#run('curl', ['--silent', '--show-error', '--fail', '--globoff', `${url}/adv`])
     const { data: advertisement } = offerSchema.shape.advertisement.safeParse(jsonOrNull(text))
-    if (advertisement === undefined) throw new EncryptionError('it is no tang server')
+    if (advertisement === undefined) throw new EncryptionError('the response is not a Tang advertisement')
     return { key: hash('sha256', advertisement.payload), advertisement }
   }
 
-  encrypt(passphrase: string, keeper: BackupServer, { advertisement: adv }: Offer): Promise<string> {
-    const { id, thumbprint: thp } = keeper
-    const pin = { url: isTang(keeper) ? id : ANY_MACHINE, adv, thp }
+  encrypt(passphrase: string, server: UnlockServer, { advertisement: adv }: Offer): Promise<string> {
+    const { id, thumbprint: thp } = server
+    const pin = { url: isTang(server) ? id : MEMBER_URL, adv, thp }
     return this.#run('clevis', ['encrypt', 'tang', JSON.stringify(pin)], passphrase)
   }
 
@@ -58,7 +58,7 @@ export class Clevis {
     throw failure
   }
 
-  /** @throws unless a machine says that it has this key */
+  /** Returns the addresses of the machines on the LAN that claim to have the key. Throws if there are none. */
   async find(key: string): Promise<string[]> {
     const hosts = await findUnlockServer(key, this.#signal)
     if (hosts.length === 0) throw new EncryptionError('it does not answer on this LAN')
@@ -66,7 +66,7 @@ export class Clevis {
   }
 
   #run(program: string, args: readonly string[], input?: string, settings = ''): Promise<string> {
-    return inFolder(this.#work, async (folder) => {
+    return withTempDirectory(this.#work, async (folder) => {
       await writeFile(join(folder, '.curlrc'), CURL + settings)
       return await runTool(program, args, { input, env: { CURL_HOME: folder }, signal: this.#signal })
     })

@@ -6,10 +6,10 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import { type DiskState, departureWarnings } from './core/lock-out.ts'
 import { STATE } from './disk-requests.ts'
 
-/** Short, because a revocation is urgent. */
+/** The timeout for a member's disk report. It is short because it delays the revocation of a stolen machine. */
 const ANSWER_MS = 5_000
 
-/** @param leaving IDs or names of members */
+/** Returns the warnings to show before the members in `leaving`, given by ID or name, leave the cluster. */
 export async function checkDeparture(
   leaving: readonly string[],
   ownDisk: DiskState,

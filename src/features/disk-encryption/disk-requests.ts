@@ -1,4 +1,4 @@
-/** What members with encrypted disks ask each other. Other members lack these protocols. */
+/** Defines the peer RPCs between members with encrypted disks. Unencrypted members do not serve them. */
 
 import * as z from 'zod'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
@@ -6,7 +6,7 @@ import type { DedicatedCall } from '../../host/net/rpc/call.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { diskReportSchema } from './core/lock-out.ts'
 
-/** A server has a key for each machine, of 4,096 in the largest mesh. */
+/** The frame size allows a server to list one key for each of the 4,096 machines in the largest mesh. */
 const LIMITS = {
   codec: jsonCodec({ frameBytesMax: 512 * 1024 }),
   streamsMax: 4,

@@ -1,4 +1,4 @@
-/** The daemon's part on a machine with an encrypted disk: its bindings, its keys for others, and who could not start. */
+/** Maintains an encrypted machine's own bindings and its Tang keys for other members, and reports disk problems. */
 
 import { hostname } from 'node:os'
 import { errorText } from '../../core/base/error-text.ts'
@@ -15,22 +15,22 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {
-  type AskedMachine,
   CHECK_UNLOCK_SERVERS,
   type DiskReport,
   diskProblems,
   lockOutRefusal,
+  type MemberDisk,
 } from './core/lock-out.ts'
-import { forgetsKey, isTang, type Surroundings } from './core/unlock-servers.ts'
+import { type ClusterView, forgetsKey, isTang } from './core/unlock-servers.ts'
 import { OFFER, STATE } from './disk-requests.ts'
-import { KeptKeys } from './tang-keys.ts'
+import { TangKeys } from './tang-keys.ts'
 import { unlockWithServers } from './unlock.ts'
 
-/** A revocation takes effect within this time. */
+/** How often the membership is checked for changes. A revoked machine's key is deleted within this time. */
 const WATCH_MS = 2_000
-/** After a change, keepers are looked for and reports fetched this soon, and then ever more seldom. */
-const SOON_MS = 5_000
-const SELDOM_MS = 60_000
+/** The interval between disk checks after a membership change. It doubles after each check, up to the maximum. */
+const INTERVAL_MIN_MS = 5_000
+const INTERVAL_MAX_MS = 60_000
 const BEFORE_REBOOT_MS = 60_000
 
 export interface EncryptedDiskOptions
@@ -43,48 +43,46 @@ export class EncryptedDisk {
   readonly #options: EncryptedDiskOptions
   readonly #stopping = new AbortController()
   readonly #binder: Binder
-  readonly #keys: KeptKeys
+  readonly #keys: TangKeys
   readonly #loops: readonly ControllerLoop[]
-  #reports: readonly AskedMachine[] = []
+  #reports: readonly MemberDisk[] = []
   /** Members that are not encrypted. */
-  readonly #plain = new Set<string>()
-  readonly #faults = new Map<string, string>()
+  readonly #unencrypted = new Set<string>()
+  readonly #errors = new Map<string, string>()
 
   constructor(options: EncryptedDiskOptions) {
     this.#options = options
-    this.#keys = new KeptKeys(options.places)
+    this.#keys = new TangKeys(options.places)
     this.#binder = new Binder({
       ...options,
-      surroundings: () => this.#surroundings(),
+      clusterView: () => this.#clusterView(),
       askOffer: (id) => this.#ask(id, OFFER, {}),
       signal: this.#stopping.signal,
     })
     let [seen, passes, polls] = ['', 0, 0]
-    const binding = this.#loop('bind its disk', async () => {
+    const binding = this.#loop('bind its disk to unlock servers', async () => {
       await this.#binder.reconcile()
-      return backOffMs(++passes, SOON_MS, SELDOM_MS)
+      return backOffMs(++passes, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
     })
-    const polling = this.#loop('ask the other disks', async () => {
+    const polling = this.#loop('check the disks of other members', async () => {
       const isServer = this.#self()?.role === 'server'
       const owners = new Set(this.#keys.owners())
-      const asked = this.#surroundings().others.filter(
-        (one) => isServer || one.isServer || owners.has(one.id),
-      )
+      const asked = this.#clusterView().others.filter((one) => isServer || one.isServer || owners.has(one.id))
       this.#reports = await this.#askAll(asked, false)
-      return backOffMs(++polls, SOON_MS, SELDOM_MS)
+      return backOffMs(++polls, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
     })
     const watching = this.#loop('delete its key for a revoked disk', async () => {
-      const around = this.#surroundings()
+      const view = this.#clusterView()
       const now = JSON.stringify([
-        around.others.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
-        around.departed,
+        view.others.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
+        view.departed,
       ])
       if (now !== seen) {
         ;[seen, passes, polls] = [now, 0, 0]
         binding.wake()
         polling.wake()
       }
-      for (const owner of this.#keys.owners().filter((each) => forgetsKey(around, each))) {
+      for (const owner of this.#keys.owners().filter((each) => forgetsKey(view, each))) {
         await this.#keys.forget(owner)
         options.log('info', 'disk.key-deleted', { peer: owner })
       }
@@ -116,21 +114,21 @@ export class EncryptedDisk {
       ...[own, ...this.#reports].flatMap(({ name, report }) =>
         report === null ? [] : diskProblems(name, report, alive),
       ),
-      ...[...this.#faults].slice(0, 1).map(
+      ...[...this.#errors].slice(0, 1).map(
         ([work, why]): HostProblem => ({
           code: 'disk.keys-failed',
           severity: 'error',
           message: `this machine cannot ${work}: ${why}`,
-          hint: 'look for errors of its disk in `dmesg`; muster tries again',
+          hint: 'check `dmesg` for disk errors; muster retries automatically',
         }),
       ),
     ]
   }
 
-  /** Null if the rest can do without this member. */
+  /** Vetoes a member's departure if another member could not unlock its disk afterwards. */
   async departureVeto(id: string): Promise<Veto | null> {
     const { self, plan } = this.#options
-    const others = await this.#askAll(this.#surroundings().others, true)
+    const others = await this.#askAll(this.#clusterView().others, true)
     const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
     const act = plan()?.act
     const leaver = all.find((one) => one.id === id)
@@ -138,13 +136,13 @@ export class EncryptedDisk {
     return leaver === undefined ? null : lockOutRefusal(leaver, rest)
   }
 
-  /** What still opens the disk of a machine that was just revoked. */
+  /** Returns a warning about the unlock servers that can still unlock the disk of a just-revoked machine, or null. */
   afterRevocation(id: string): string | null {
     if (this.#binder.report?.keepers.some(isTang))
-      return 'your tang servers open its disk until you replace their keys (docs/encryption.md)'
-    const silent = this.#surroundings().others.filter((one) => !one.isAlive && one.id !== id)
-    if (silent.length === 0) return null
-    return `${joinNames(silent.map(({ name }) => name))} may still open its disk, until back in the cluster`
+      return 'your Tang servers can still unlock its disk until you rotate their keys (docs/encryption.md)'
+    const unreachable = this.#clusterView().others.filter((one) => !one.isAlive && one.id !== id)
+    if (unreachable.length === 0) return null
+    return `${joinNames(unreachable.map(({ name }) => name))} may still unlock its disk until reconnected to the cluster`
   }
 
   async stop(): Promise<void> {
@@ -157,12 +155,12 @@ export class EncryptedDisk {
       isCoalesced: true,
       reconcile: async () => {
         const restMs = await pass()
-        this.#faults.delete(work)
+        this.#errors.delete(work)
         return restMs
       },
       onError: (error, failures) => {
-        this.#faults.set(work, errorText(error))
-        return backOffMs(failures, SOON_MS, SELDOM_MS)
+        this.#errors.set(work, errorText(error))
+        return backOffMs(failures, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
       },
     })
   }
@@ -171,12 +169,19 @@ export class EncryptedDisk {
     return this.#options.members().find(({ id }) => id === this.#options.self)
   }
 
-  #surroundings(): Omit<Surroundings, 'tang'> {
+  #clusterView(): Omit<ClusterView, 'tang'> {
     const { self, plan, members } = this.#options
     const others = (this.#self() ? members() : [])
       .filter(({ id }) => id !== self)
       .map(({ id, name, role, alive, rttMs = Number.MAX_SAFE_INTEGER }) => {
-        return { id, name, isServer: role === 'server', isAlive: alive, rttMs, isPlain: this.#plain.has(id) }
+        return {
+          id,
+          name,
+          isServer: role === 'server',
+          isAlive: alive,
+          rttMs,
+          isUnencrypted: this.#unencrypted.has(id),
+        }
       })
     return { self, others, departed: plan()?.departed ?? [] }
   }
@@ -185,7 +190,7 @@ export class EncryptedDisk {
     return { report: this.#binder.report, keeps: withKeys ? this.#keys.owners() : [] }
   }
 
-  #askAll(members: Surroundings['others'], withKeys: boolean): Promise<AskedMachine[]> {
+  #askAll(members: ClusterView['others'], withKeys: boolean): Promise<MemberDisk[]> {
     const asked = members.map(async ({ id, name, isAlive }) => {
       const state = isAlive ? await this.#ask(id, STATE, { withKeys }).catch(() => null) : null
       return { id, name, report: null, keeps: null, ...state }
@@ -196,19 +201,22 @@ export class EncryptedDisk {
   async #ask<Q, A>(id: string, call: DedicatedCall<Q, A>, request: Q): Promise<A> {
     try {
       const answer = await this.#options.send(id, call, request, this.#stopping.signal)
-      this.#plain.delete(id)
+      this.#unencrypted.delete(id)
       return answer
     } catch (error) {
       if (!isUnsupportedCall(error)) throw error
-      this.#plain.add(id)
-      throw new Error('its own disk is not encrypted')
+      this.#unencrypted.add(id)
+      throw new Error('an unencrypted machine cannot be an unlock server')
     }
   }
 }
 
-/** Objects to a reboot unless an unlock server unlocks this disk now. */
+/** Vetoes a reboot unless a test unlock of this machine's disk succeeds now. */
 export async function rebootVeto(places: DiskPlaces, signal: AbortSignal): Promise<Veto | null> {
   const timeout = AbortSignal.timeout(BEFORE_REBOOT_MS)
   if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return null
-  return { message: 'no keeper would open its disk after a reboot', hint: CHECK_UNLOCK_SERVERS }
+  return {
+    message: 'no unlock server could unlock this machine’s disk after a reboot',
+    hint: CHECK_UNLOCK_SERVERS,
+  }
 }

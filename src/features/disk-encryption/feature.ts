@@ -20,7 +20,7 @@ const NOT_ENCRYPTED: HostProblem = {
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {
   const { driver, standIn } = context
-  // What recovery writes is gone at the next boot.
+  // The recovery system does not manage bindings, because its state is lost at the next boot.
   if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
     return {
@@ -38,7 +38,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
     plan: driver.plan,
     tang: () => encryptionOf('/')?.tang ?? null,
   })
-  // People edit the network in /oem, and reboot.
+  // Keep the unencrypted copy of /oem's network settings current, because the next boot needs them before unlocking.
   const copy = async (): Promise<number> => {
     keepClearCopy('/')
     return COPY_MS
@@ -65,7 +65,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
   }
 }
 
-/** @throws SlotError */
+/** Throws a SlotError if an OS image would store a private file outside the encrypted partition. */
 function checkImage(system: string): void {
   const exposure = isEncrypted('/') ? exposureIn(system) : null
   if (exposure !== null) throw new SlotError('MUSTER_E_SLOT_IMAGE', exposure, EXPOSURE_HINT)

@@ -1,8 +1,8 @@
 /**
- * The LUKS2 header. Each of muster's key slots has a random passphrase, and a token that says how to get it back.
+ * Reads and changes the LUKS2 header. Each of muster's key slots has a random passphrase, and a token to recover it.
  *
- * cryptsetup makes each change whole or not at all. A slot is added before its token and killed after it, so a power cut
- * leaves at most a slot whose passphrase nobody has.
+ * Each cryptsetup change is atomic. A key slot is added before its token and removed after its token, so a power cut
+ * leaves at worst an unused key slot whose passphrase is lost.
  */
 import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
@@ -13,11 +13,11 @@ import type { Binding } from './core/unlock-servers.ts'
 import { runTool } from './tools.ts'
 
 export const RECOVERY_SLOT = 0
-/** Those below are left to people's own passphrases. */
+/** The key slots for bindings and the clear key. Slots 1 to 7 are reserved for the user's own passphrases. */
 const OWN_SLOTS = Array.from({ length: 24 }, (_, index) => 8 + index)
-/** Nobody guesses 256 random bits, so a slow derivation would only delay the boot. */
-const QUICK = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
-/** A binding takes 2 KiB. Larger sectors would need a partition that grows to a multiple of them. */
+/** Passphrases have 256 random bits and cannot be guessed, so a slow key derivation would only delay the boot. */
+const FAST_KDF = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
+/** Each binding needs 2 KiB of metadata. 512-byte sectors let the partition grow to any size. */
 const FORMAT = [
   '--type',
   'luks2',
@@ -48,7 +48,7 @@ const metadataSchema = z.object({
 })
 
 export interface StoredBinding extends Binding {
-  /** The passphrase, as clevis has encrypted it. */
+  /** The key slot's passphrase, encrypted by Clevis. */
   readonly jwe: string
 }
 
@@ -61,11 +61,11 @@ export class Luks {
     this.#device = device
   }
 
-  /** Loses all that the device had. @param keyFile gets the passphrase that `add` needs */
+  /** Formats the device, which destroys its data. Writes the recovery slot's passphrase to `keyFile`, for `add`. */
   async format(publicHalf: string, keyFile: string): Promise<void> {
     await writeFile(keyFile, newPassphrase(), { mode: 0o600 })
     const jwe = await runTool('jose', ['jwe', 'enc', '-I', keyFile, '-k', '-', '-c'], { input: publicHalf })
-    await this.#run(['luksFormat', ...FORMAT, ...QUICK, '--key-file', keyFile])
+    await this.#run(['luksFormat', ...FORMAT, ...FAST_KDF, '--key-file', keyFile])
     await this.#addToken(RECOVERY_SLOT, { type: 'muster-recovery', name: recoveryName(publicHalf), jwe })
     await this.addClearKey(keyFile)
   }
@@ -82,19 +82,19 @@ export class Luks {
     }
   }
 
-  /** @param name in /dev/mapper; null only tries the passphrase */
+  /** Unlocks the device as /dev/mapper/NAME. If `name` is null, only tests the passphrase. */
   async open(slot: number, passphrase: string, name: string | null): Promise<void> {
     const how = name === null ? '--test-passphrase' : '--allow-discards'
     await this.#run(['open', how, '--key-slot', String(slot), '--key-file', '-'], name ?? [], passphrase)
   }
 
-  /** @returns its slot */
+  /** Adds a key slot with its token, and returns the slot number. */
   async add(token: Token, passphrase: string, keyFile: string): Promise<number> {
     const { keyslots } = await this.#metadata()
     const slot = OWN_SLOTS.find((each) => !(each in keyslots))
     if (slot === undefined) throw new EncryptionError('all key slots of the disk are taken')
     await this.#run(
-      ['luksAddKey', ...QUICK, '--key-slot', String(slot), '--key-file', keyFile],
+      ['luksAddKey', ...FAST_KDF, '--key-slot', String(slot), '--key-file', keyFile],
       '-',
       passphrase,
     )
@@ -107,7 +107,7 @@ export class Luks {
     await this.add({ type: 'muster-clear', passphrase }, passphrase, keyFile)
   }
 
-  /** Also kills the slots that a power cut has left without a token. */
+  /** Removes the given key slots, and any of muster's key slots that a power cut left without a token. */
   async drop(slots: readonly number[]): Promise<void> {
     const { keyslots, tokens } = await this.#metadata()
     const staying: number[] = []

@@ -1,6 +1,6 @@
 /**
- * This machine's tang keys for the disks of others: a pair for each, so that deleting it shuts out that one alone. They
- * lie in the clear, or no machine could be the first to start.
+ * Stores this machine's Tang keys for other members' disks. Each member has its own pair, so it can be revoked alone.
+ * The keys are stored unencrypted, because otherwise no machine could boot first after a power failure.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'
@@ -11,14 +11,14 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { type Offer, offerSchema } from './clevis.ts'
-import { inFolder, runTool } from './tools.ts'
+import { runTool, withTempDirectory } from './tools.ts'
 
-/** Files are called OWNER.RANDOM.PART.jwk. /usr/lib/muster/keeper looks for the last part, which is written last. */
+/** Key files are named OWNER.RANDOM.PART.jwk. Discovery checks for the `exchange` file, so that is written last. */
 const PARTS = ['sign', 'exchange']
 
 const ownerOf = (file: string): string => file.replace(/\..*/, '')
 
-export class KeptKeys {
+export class TangKeys {
   readonly #places: DiskPlaces
   readonly #queue = new SerialQueue()
 
@@ -30,14 +30,14 @@ export class KeptKeys {
     return [...new Set(this.#files().map(ownerOf))]
   }
 
-  /** The same key each time: a new one would end the binding that the machine has, before it has the next. */
+  /** Returns the Tang advertisement for a member. An existing key is reused, because a binding may depend on it. */
   offerFor(owner: string): Promise<Offer> {
     return this.#queue.run(async () => {
-      const key = (await this.#wholeKeyOf(owner)) ?? (await this.#make(owner))
-      return await inFolder(this.#places.run, async (folder) => {
+      const key = (await this.#completeKeyOf(owner)) ?? (await this.#make(owner))
+      return await withTempDirectory(this.#places.run, async (folder) => {
         for (const part of PARTS) await copyFile(this.#path(key, part), join(folder, `${part}.jwk`))
-        const said = await runTool('tangd', [folder], { input: 'GET /adv HTTP/1.1\r\n\r\n' })
-        return offerSchema.parse({ key, advertisement: jsonOrNull(said.slice(said.indexOf('{'))) })
+        const response = await runTool('tangd', [folder], { input: 'GET /adv HTTP/1.1\r\n\r\n' })
+        return offerSchema.parse({ key, advertisement: jsonOrNull(response.slice(response.indexOf('{'))) })
       })
     })
   }
@@ -51,7 +51,7 @@ export class KeptKeys {
     })
   }
 
-  async #wholeKeyOf(owner: string): Promise<string | null> {
+  async #completeKeyOf(owner: string): Promise<string | null> {
     for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
       const key = file.split('.', 2).join('.')
       const texts = await Promise.all(
@@ -63,10 +63,10 @@ export class KeptKeys {
   }
 
   #make(owner: string): Promise<string> {
-    return inFolder(this.#places.run, async (folder) => {
+    return withTempDirectory(this.#places.run, async (folder) => {
       const key = `${owner}.${randomBytes(8).toString('hex')}`
       await runTool('tangd-keygen', [folder, ...PARTS])
-      // For tangd's own account. No other can enter the folders above.
+      // The files must be readable by tangd's user. The parent directories keep other users out.
       for (const part of PARTS)
         await writeDurably(this.#path(key, part), await readFile(join(folder, `${part}.jwk`)), 0o644)
       return key

@@ -1,4 +1,4 @@
-/** Runs cryptsetup, clevis, jose and tang. Secrets go by standard input or by files in memory, never by arguments. */
+/** Runs cryptsetup, Clevis, jose and Tang. Secrets are passed on stdin or in tmpfs files, never as arguments. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
@@ -6,7 +6,7 @@ import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
 
 const TOOL_MS = 120_000
 
-/** Without this process's proxy, which the boot does not have either. @returns its output */
+/** Runs a program and returns its stdout. Proxy variables are omitted, because they are not set during boot either. */
 export async function runTool(
   program: string,
   args: readonly string[],
@@ -20,13 +20,13 @@ export async function runTool(
     isEnvWhole: true,
   })
   if (ok) return stdout
-  if (errno === 'ENOENT') throw new EncryptionError(`there is no ${program}`, 'install it')
+  if (errno === 'ENOENT') throw new EncryptionError(`${program} is not installed`, `install ${program}`)
   throw new EncryptionError(
     `${program}: ${why.replace(`${program}: `, '').replaceAll('\n', ' ').slice(0, 200)}`,
   )
 }
 
-export async function inFolder<T>(parent: string, use: (folder: string) => Promise<T>): Promise<T> {
+export async function withTempDirectory<T>(parent: string, use: (folder: string) => Promise<T>): Promise<T> {
   const folder = await mkdtemp(join(parent, 'work-'))
   return await use(folder).finally(() => rm(folder, { recursive: true }))
 }

@@ -1,4 +1,4 @@
-/** Opens an encrypted disk without the daemon: by a keeper, or by the recovery key. */
+/** Unlocks an encrypted disk without the daemon, using an unlock server or the recovery key. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,8 +18,8 @@ export const formatDisk = async ({ device, recovery, run }: DiskPlaces): Promise
   new Luks(device).format(await readFile(recovery, 'utf8'), join(run, 'passphrase'))
 
 /**
- * Asks all keepers at once, again and again, so that a dead one holds up no other.
- * @param name in /dev/mapper; null only tries @returns false if the signal came first
+ * Unlocks the disk as /dev/mapper/NAME, or only tests it if `name` is null. All unlock servers are retried in parallel,
+ * so that a dead server causes no delay. Returns false if the signal aborts first, or if the disk has no key to try.
  */
 export async function unlockWithServers(
   { device, run }: DiskPlaces,
@@ -31,34 +31,37 @@ export async function unlockWithServers(
   const opened = new AbortController()
   const ended = AbortSignal.any([signal, opened.signal])
   const clevis = new Clevis(run, ended)
-  const ways = [
+  const attempts = [
     ...(clearKey ? [async () => luks.open(clearKey.slot, clearKey.passphrase, name)] : []),
     ...bindings.map((binding) => async () => luks.open(binding.slot, await clevis.decrypt(binding), name)),
   ]
-  const insist = async (way: () => Promise<void>): Promise<void> => {
+  const retry = async (attempt: () => Promise<void>): Promise<void> => {
     do
-      await way().then(
+      await attempt().then(
         () => opened.abort(),
         () => sleep(RETRY_MS, null, { signal: ended }).catch(() => null),
       )
     while (!ended.aborted)
   }
-  // Those that lost may take seconds to end.
-  await Promise.race(ways.length === 0 ? [null] : ways.map(insist))
+  // Do not wait for the remaining attempts, which can take seconds to abort.
+  await Promise.race(attempts.length === 0 ? [null] : attempts.map(retry))
   return opened.signal.aborted
 }
 
-/** @param name as above @throws EncryptionError */
+/** Unlocks the disk as /dev/mapper/NAME, or only tests the key if `name` is null. @throws EncryptionError */
 export async function openByRecoveryKey(device: string, typed: string, name: string | null): Promise<void> {
   const luks = new Luks(device)
   const { recovery } = await luks.read()
   if (recovery === undefined)
-    throw new EncryptionError(`muster has not encrypted ${device}`, 'name the partition "persistent"')
+    throw new EncryptionError(
+      `muster has not encrypted ${device}`,
+      'specify the device of the partition named "persistent"',
+    )
   const { publicHalf, privateHalf } = recoveryPair(typed)
   if (recoveryName(publicHalf) !== recovery.name)
     throw new EncryptionError(
       `that is the recovery key ${recoveryName(publicHalf)}, and this disk needs ${recovery.name}`,
-      'take the key of the image that this machine was installed from',
+      'use the recovery key of the image that this machine was installed from',
     )
   const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {
     input: privateHalf + recovery.jwe,
@@ -66,7 +69,7 @@ export async function openByRecoveryKey(device: string, typed: string, name: str
   await luks.open(RECOVERY_SLOT, passphrase, name)
 }
 
-/** Tries each binding once, as a boot would. */
+/** Tests each of the disk's unlock servers once, in the same way as during boot. */
 export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal) {
   const [luks, clevis] = [new Luks(device), new Clevis(run, signal)]
   const { clearKey, bindings, recovery } = await luks.read()
@@ -90,7 +93,7 @@ export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal
   }
 }
 
-/** For the screen of a machine that waits. */
+/** Returns the information that the console shows while the disk is locked. */
 export async function waitingFacts({ device }: DiskPlaces) {
   const { bindings, recovery } = await new Luks(device).read()
   return {

@@ -25,7 +25,7 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
   replicatedVolumes: readLonghornVolumes,
   peerCalls: [handleCall(IS_INSTALLED, () => [existsSync(INSTALLATION)])],
   async veto({ kind, node }) {
-    // A rollout waits for degraded volumes by itself (core/rollouts/apps-wait.ts).
+    // Reboots need no veto, because a rollout already waits for degraded volumes (core/rollouts/apps-wait.ts).
     if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
     const lock = context.driver.plan()?.act
     const leaving = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null

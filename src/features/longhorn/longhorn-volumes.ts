@@ -1,4 +1,4 @@
-/** Longhorn's volumes and their replicas, from its own objects. A cluster without Longhorn has none. */
+/** Reads Longhorn's volumes and replicas from its custom resources. The list is empty if Longhorn is not installed. */
 
 import * as z from 'zod'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
@@ -34,7 +34,7 @@ export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolu
       replicas.get(metadata.name)?.flatMap((one) => (test(one.spec) ? one.spec.nodeID : [])) ?? []
     return {
       name: pvName || metadata.name,
-      // It goes on naming a claim that was deleted, with the time of that.
+      // Longhorn keeps the name of a deleted PVC, and records the deletion time in `lastPVCRefAt`.
       claim: pvcName === '' || lastPVCRefAt !== '' ? metadata.name : `${namespace}/${pvcName}`,
       isInUse: spec.nodeID !== '',
       isHealthy: status.robustness === 'healthy',

@@ -1,41 +1,41 @@
 /**
- * Longhorn's replicas write to sparse files and never sync them, so a power cut of all machines can lose what a
- * database has confirmed. With the attribute S the file system syncs each write, and new files inherit that.
+ * Makes Longhorn's writes durable with `chattr +S`, which new files inherit. Longhorn never syncs its sparse replica
+ * files, so a power cut of all machines could otherwise lose transactions that a database has committed.
  */
 import { stat } from 'node:fs/promises'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 
-/** Longhorn makes it when it starts, well before its first volume. */
+/** Longhorn creates this directory at startup, well before it creates the first volume. */
 const REPLICAS = '/var/lib/longhorn/replicas'
-const LOOK_MS = 10_000
+const POLL_MS = 10_000
 
 export function syncLonghornReplicas(
   isWanted: () => boolean,
   directory = REPLICAS,
 ): { problems(): HostProblem[]; stop(): Promise<void> } {
   let marked = ''
-  let fault: string | null = null
+  let error: string | null = null
   const loop = new ControllerLoop({
     async reconcile(signal) {
       const found = isWanted() ? await stat(directory).catch(() => null) : null
-      // It is another one after Longhorn was installed anew, or a disk was mounted there.
+      // Detect a replaced directory: Longhorn may have been reinstalled, or a disk may have been mounted there.
       const identity = `${found?.dev} ${found?.ino} ${found?.birthtimeMs}`
-      if (found === null) fault = null
-      if (found === null || identity === marked) return LOOK_MS
+      if (found === null) error = null
+      if (found === null || identity === marked) return POLL_MS
       const { ok, why } = await runProgram('chattr', ['-R', '+S', `${directory}/`], { signal })
-      fault = ok ? null : (why.split('\n')[0] ?? '')
+      error = ok ? null : (why.split('\n')[0] ?? '')
       if (ok) marked = identity
-      return LOOK_MS
+      return POLL_MS
     },
     isCoalesced: true,
   })
   const problem = (): HostProblem => ({
     code: 'volume.longhorn-unsynced',
     severity: 'warning',
-    message: `a power cut can lose writes of Longhorn’s volumes, because ${directory} cannot be made synchronous: ${fault}`,
+    message: `a power cut can lose writes of Longhorn’s volumes, because ${directory} cannot be made synchronous: ${error}`,
     hint: 'install chattr, which is in e2fsprogs, and keep that directory on ext4 or XFS',
   })
-  return { problems: () => (fault === null ? [] : [problem()]), stop: () => loop.stop() }
+  return { problems: () => (error === null ? [] : [problem()]), stop: () => loop.stop() }
 }

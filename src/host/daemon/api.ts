@@ -1,4 +1,4 @@
-/** How people and programs reach this node: local socket, page and remote API. */
+/** Starts the local and remote API servers, and connects their routes to the daemon's components. */
 
 import { yes } from '../../core/plan/commands.ts'
 import {
@@ -26,7 +26,7 @@ import type { DaemonContext } from './context.ts'
 import type { Parts } from './parts.ts'
 import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
-/** @returns the socket's server. It outlives all other parts, as a reset is answered there. */
+/** Returns the Unix socket server. The caller closes it last, because it must still respond to `muster reset`. */
 export async function openApi(base: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
   const { config, identity, log, opened } = base
   const answering = {

@@ -1,4 +1,4 @@
-/** What every part of the daemon is built with. */
+/** Loads the node's state and identity, and builds the context that all daemon components share. */
 
 import { asBootstrapped, ConfigError, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
@@ -40,31 +40,31 @@ export interface DaemonOptions {
 export interface DaemonContext extends DaemonOptions {
   readonly report: { readonly log: WriteLog; readonly count: Metrics['count'] }
   readonly store: StateStore<Durable>
-  /** Null on a new machine, or if unreadable. */
+  /** The core's persisted state. Null on a new machine, or if the state is unreadable. */
   readonly durable: Durable | null
   readonly damaged: NodeStart['damaged']
-  /** The last one, as the daemon found it. */
+  /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
   readonly standIn: StandIn | null
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
-  /** As the files have it. After a factory reset `config` has the one that the machine kept. */
+  /** The token in the configuration files. `config.token` can differ, because a factory reset keeps a rotated token. */
   readonly configuredToken: Token
   readonly redactor: FactRedactor
   readonly bugs: Bugs
   readonly core: CoreHandle
   readonly network: NetworkHandle
   readonly isInside: IsClusterInternal
-  /** From the plan, or on a new machine its configuration. */
+  /** The cluster settings at startup: from the stored plan, or from the configuration on a new machine. */
   readonly cluster: ClusterSettings
-  /** Null until that part has started. */
+  /** The peer RPC client. `ask` is null until `startPeerCalls` has run. */
   readonly members: { ask: AskPeer | null }
   /** Empty until the core has started. */
   readonly features: Feature[]
   readonly problems: (() => readonly HostProblem[])[]
   readonly opened: AsyncDisposableStack
-  /** Whether mesh and datastore outlive the daemon. */
+  /** Whether the mesh and the datastore keep running after the daemon exits. */
   readonly keep: { isOn: boolean }
 }
 

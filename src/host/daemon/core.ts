@@ -1,4 +1,4 @@
-/** Starts the core, and connects its effects to the parts that carry them out. */
+/** Starts the core state machine, and connects its effects to the components that execute them. */
 
 import { randomBytes } from 'node:crypto'
 import { withDefaults } from '../../core/base/setting-keys.ts'
@@ -76,7 +76,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
   }
   const driver =
     start.damaged === null
-      ? startCoreDriver(crypto, machineOf(base, parts), start)
+      ? startCoreDriver(crypto, coreHostOf(base, parts), start)
       : startReadOnlyDriver(crypto, base.bugs, start)
   opened.defer(() => driver.stop())
   core.start(driver)
@@ -95,7 +95,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
   return { driver, preflight }
 }
 
-function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
+function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = base
   const { stateDirectory } = config
   const { mesh, names, sharedAddress, distribution, slots, errands, guardedCommandOrders } = parts
@@ -129,7 +129,7 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // The disk then refuses the state too, which the driver reports.
+    // Ignore write errors here. Saving the core's state fails on the same disk, and the driver reports that.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
     keepSilence: (silence) => void keepSilence(stateDirectory, silence).catch(() => undefined),
     problems: () => [

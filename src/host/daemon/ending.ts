@@ -1,6 +1,6 @@
 /**
- * How a daemon ends: in bounded time and with the right code, even if its start hangs, or a part hangs or
- * throws while it closes. Every part survives a power cut, so giving up on one loses nothing.
+ * Stops the daemon within a time limit and picks the exit code, even if startup hangs or a component fails to stop.
+ * Abandoning a component loses no data, because every component is designed to survive a power cut.
  */
 
 import { stackOf } from '../base/as-error.ts'
@@ -13,14 +13,14 @@ export interface Daemon {
   stop(ending: DaemonExit): Promise<void>
 }
 
-/** Enough to hand the shared address over and to finish a write. Closing usually takes under a second. */
+/** The stop timeout allows for handing over the shared address and finishing a write. Most stops take under 1 s. */
 export const STOP_MS = 6_000
-/** After Ctrl-C the datastore has to stop, too. */
+/** The stop timeout after Ctrl-C is longer, because Ctrl-C also stops the datastore. */
 const INTERRUPTED_MS = KUBERNETES_END_GRACE_MS + STOP_MS
 
 /**
- * @returns the exit code
- * @throws what the start threw, unless the end came first
+ * Waits for a stop request, stops the daemon, and returns the exit code.
+ * @throws the startup error, unless a stop was requested first
  */
 export async function runUntilEnded(
   starting: Promise<Daemon>,
@@ -36,11 +36,11 @@ export async function runUntilEnded(
   log.write('info', 'daemon.ending', { how: ending })
   const limitMs = ending === 'interrupted' ? INTERRUPTED_MS : STOP_MS
   const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
-  // Only Ctrl-C promises that nothing runs afterwards. After a reset, a failure would have systemd start a new node.
+  // An incomplete stop counts as a failure only after Ctrl-C. After a reset, exit code 1 would make systemd restart us.
   return ending === 'failed' || (ending === 'interrupted' && !isClosed) ? 1 : 0
 }
 
-/** Never throws. @returns whether all was closed */
+/** Runs `close` with a timeout, and returns whether it succeeded. Errors are logged instead of thrown. */
 export async function closeWithin(limitMs: number, log: Log, close: () => Promise<void>): Promise<boolean> {
   const late = Promise.withResolvers<never>()
   const timer = setTimeout(() => late.reject(`a part has not closed after ${limitMs / 1_000} s`), limitMs)
@@ -55,6 +55,6 @@ export async function closeWithin(limitMs: number, log: Log, close: () => Promis
   }
 }
 
-/** Where several parts throw, a disposable stack nests their errors in one that says nothing itself. */
+/** Flattens the nested SuppressedError that an AsyncDisposableStack throws when several components fail to stop. */
 const causesOf = (error: unknown): unknown[] =>
   error instanceof SuppressedError ? [...causesOf(error.suppressed), ...causesOf(error.error)] : [error]

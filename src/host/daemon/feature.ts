@@ -29,7 +29,7 @@ import type { OfferOptions } from '../os/sources/image-offer.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 
-/** What a feature's start function gets. The core is already running, and the network opens afterwards. */
+/** The services that a feature receives at startup. The core is already running, and the network opens afterwards. */
 export interface FeatureContext
   extends LocalControlPlane,
     PeerClient,
@@ -42,7 +42,7 @@ export interface FeatureContext
   readonly datastore: Distribution
   readonly content: Content
   readonly mesh: Mesh
-  /** The base's API, for features that offer another front end to it. */
+  /** The daemon's API handlers, for features such as the dashboard that provide another front end. */
   readonly view: DaemonView
   readonly clock: Clock
   readonly log: WriteLog
@@ -57,7 +57,7 @@ export interface FeatureContext
   withoutSecrets(text: string): string
 }
 
-/** A running feature. The daemon stops features in reverse order, before it stops the base. */
+/** A running feature. The daemon stops features in reverse order, before it stops its own components. */
 export interface Feature extends FeatureHooks {
   stop?(): unknown
   problems?(): readonly HostProblem[]
@@ -70,7 +70,7 @@ export interface Feature extends FeatureHooks {
   veto?(disruption: Disruption, signal: AbortSignal): Promise<Veto | null>
 }
 
-/** The points at which the base uses a feature, if there is one. */
+/** Optional hooks through which the daemon's own components call a feature. */
 interface FeatureHooks {
   /** Wraps each cluster command that this daemon receives. */
   aroundCommand?(

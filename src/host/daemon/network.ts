@@ -1,4 +1,4 @@
-/** Connects network and core. Parts that registered join now; the rendezvous comes last. */
+/** Starts the libp2p network, connects it to the core and other components, and then starts the rendezvous client. */
 import { leaderRecordError, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
 import { removeNftablesRules } from '../net/mesh/nat-traversal/nftables-leftovers.ts'
 import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'

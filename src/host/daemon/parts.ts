@@ -1,4 +1,4 @@
-/** The parts that take the core's orders. */
+/** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
 import { carriedError, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
@@ -111,7 +111,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   })
   opened.defer(() => manifests.stop())
   base.problems.push(() => manifests.problems())
-  // The servers get the texts of this machine's files from here.
+  // Put the locally configured manifests into the content store, from which the servers download them.
   for (const { name, text } of config.manifests)
     await content.adoptText(name, text).catch((error: unknown) => {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
@@ -135,14 +135,14 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       drainTimeoutMs: config.os.drainTimeoutMs,
       clusterName: config.settings.network,
       isStandIn: base.standIn !== null,
-      ask: async (wish, signal) =>
-        members.ask && askServers({ status: core.driver.status(), ask: members.ask }, wish, signal),
+      ask: async (request, signal) =>
+        members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
       releases: {
         source: config.origin.k3s.reveal(),
         origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
         askHoldings: holdingsAsker({
           status: () => core.driver.status(),
-          ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('it is starting')),
+          ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
         }),
         bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
@@ -157,7 +157,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
   return distribution
 }
 
-/** Only for use once the core runs. */
+/** Gives access to this machine's Kubernetes control plane. Call its functions only after the core has started. */
 export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
   distribution: () => {
     const known = core.planned()
@@ -188,7 +188,7 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
     stateDirectory: config.stateDirectory,
     dataDirectory: config.k3s.dataDirectory,
     settings: () => core.settings(),
-    ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('the daemon is starting')),
+    ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
     uncordon: () => distribution.drainer.uncordon(),
     withoutSecrets: (text) => redactor.text(text),
     report: core.report,
@@ -200,7 +200,7 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
 
 export interface SystemParts {
   readonly serving: Serving
-  /** Not awaited: detection runs one program after another. */
+  /** Startup does not wait for the OS updater, because detecting the OS runs several programs in sequence. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
   readonly errands: GuardedCommandWatch
@@ -298,12 +298,12 @@ export interface Parts extends MeshParts, FileParts, SystemParts {
   readonly driver: CoreDriver
 }
 
-/** Starts the base's controllers that need a running core. */
+/** Starts the built-in controllers that need a running core. */
 export function startControllers(base: DaemonContext, { distribution, rebooters, names }: Parts): void {
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // Pods get machine names from whichever server leads, even if this machine does not use the names itself.
+  // The leader publishes machine names to the pods' DNS, so this runs even if the names are disabled on this machine.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = forgetUnansweredConnections(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

@@ -1,4 +1,4 @@
-/** Serves the peer calls of the base and of all features. */
+/** Serves the daemon's built-in peer RPCs and those of all features. */
 
 import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'

@@ -1,29 +1,29 @@
-/** What systemd and `ps` see of the daemon. */
+/** Sets the daemon's process name, and notifies systemd when the daemon is ready. */
 import { writeFileSync } from 'node:fs'
 import type { Log } from '../base/log/log.ts'
 import { runProgram } from '../base/run-program.ts'
 
-/** Node's own is MainThread. */
+/** Sets the process name that `ps` shows, which is "MainThread" by default in Node. */
 export function nameProcess(): void {
   try {
     writeFileSync('/proc/self/comm', 'muster')
   } catch {
-    // Without /proc, `ps` shows nothing either.
+    // The name does not matter without /proc, because `ps` does not work then.
   }
 }
 
 /**
- * Or etcd and k3s would report to systemd in the daemon's name (sd_notify(3)). @returns reports that the
- * daemon is ready
+ * Returns a function that tells systemd that the daemon is ready (sd_notify(3)). Removes NOTIFY_SOCKET from the
+ * environment, so that etcd and k3s do not send notifications on the daemon's behalf.
  */
 export function takeNotifySocket(environment: NodeJS.ProcessEnv, log: Log): () => Promise<void> {
   const { NOTIFY_SOCKET: socket, PATH } = environment
   delete environment.NOTIFY_SOCKET
   return async () => {
     if (socket === undefined) return
-    // Node has no Unix datagram sockets.
+    // Use systemd-notify, because Node does not support Unix datagram sockets.
     const env = { NOTIFY_SOCKET: socket, PATH }
-    const said = await runProgram('systemd-notify', ['--ready'], { env, isEnvWhole: true })
-    if (!said.ok) log.write('warn', 'daemon.unannounced', { message: said.why })
+    const result = await runProgram('systemd-notify', ['--ready'], { env, isEnvWhole: true })
+    if (!result.ok) log.write('warn', 'daemon.unannounced', { message: result.why })
   }
 }

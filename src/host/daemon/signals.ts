@@ -1,22 +1,23 @@
+/** Handles the daemon's signals and uncaught errors. */
 import { stackOf } from '../base/as-error.ts'
 import type { Log } from '../base/log/log.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import type { DaemonExit } from './ending.ts'
 
-/** A second Ctrl-C ends the daemon at once, but npx and shells repeat the first within this time. */
-const ECHO_MS = 1_000
+/** A second Ctrl-C exits immediately, except within this time, because npx and shells forward a duplicate SIGINT. */
+const DUPLICATE_SIGINT_MS = 1_000
 
 /**
- * Ctrl-C stops mesh and datastore too. After SIGTERM they run on, so that updating muster takes no server
- * down. But nothing outlives process 1 of a container.
+ * Installs the signal handlers. SIGINT also stops the mesh and the datastore. SIGTERM leaves them running, so that
+ * updating muster takes no server down. As PID 1 of a container, the daemon treats SIGTERM like SIGINT.
  */
 export function handleSignals(log: Log, metrics: Metrics, end: (ending: DaemonExit) => void): void {
   let isTerminated = false
   let interruptedAt: number | null = null
-  // Not `once`: without another listener execa ends the process by the signal, if it has a child just then.
+  // Keep the listener installed. Without one, execa re-raises the signal and kills the daemon if a child is running.
   process.on('SIGINT', () => {
     interruptedAt ??= performance.now()
-    if (performance.now() - interruptedAt > ECHO_MS) process.exit(1)
+    if (performance.now() - interruptedAt > DUPLICATE_SIGINT_MS) process.exit(1)
     end('interrupted')
   })
   process.on('SIGTERM', () => {
@@ -24,7 +25,7 @@ export function handleSignals(log: Log, metrics: Metrics, end: (ending: DaemonEx
     end(isTerminated ? 'terminated' : 'interrupted')
   })
   process.on('SIGHUP', () => undefined)
-  // These come from libraries, and are no reason to leave the cluster.
+  // Only log unhandled rejections. They come from libraries, and do not justify taking the node down.
   process.on('unhandledRejection', (reason) => {
     metrics.count('daemon.rejection')
     log.write('error', 'daemon.rejection', { message: stackOf(reason) })

@@ -1,4 +1,4 @@
-/** Asks every feature before a machine leaves or reboots. The CLI, the API, the dashboard and rollouts all end here. */
+/** Collects the features' vetoes before a machine leaves or reboots, for the CLI, API, dashboard and rollouts. */
 
 import { aborted } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
@@ -11,10 +11,10 @@ import { DrainError } from '../distribution/node-drainer.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { Feature } from './feature.ts'
 
-/** A client waits twice this long for a command. */
+/** The timeout for all veto checks. It is half of the API client's timeout for a command. */
 const DEPARTURE_CHECK_MS = 60_000
 
-/** A feature that throws, or has not answered when the signal aborts, counts as unable to tell. */
+/** Asks all features for vetoes. A feature that throws or times out yields a veto with `isUnknown` set. */
 async function collectVetoes(
   features: readonly Feature[],
   disruption: Disruption,

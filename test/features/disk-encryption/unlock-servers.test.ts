@@ -6,8 +6,8 @@ import {
 } from '../../../src/features/disk-encryption/core/lock-out.ts'
 import {
   type Binding,
+  type ClusterView,
   forgetsKey,
-  type Surroundings,
   settle,
   wantedUnlockServers,
 } from '../../../src/features/disk-encryption/core/unlock-servers.ts'
@@ -18,11 +18,11 @@ const member = (id: string, more = {}) => ({
   name: id,
   isServer: true,
   isAlive: true,
-  isPlain: false,
+  isUnencrypted: false,
   rttMs: 1,
   ...more,
 })
-const around = (more: Partial<Surroundings> = {}): Surroundings => ({
+const around = (more: Partial<ClusterView> = {}): ClusterView => ({
   self: 'a',
   others: [member('b'), member('c')],
   departed: [],
@@ -40,7 +40,7 @@ const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [
 
 describe('a disk', () => {
   it('wants the servers, and three agents: those that it has, then the nearest that are encrypted', () => {
-    const agents = [{ isPlain: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
+    const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
     const wanted = wantedUnlockServers(around({ others: [...agents, member('b')] }), [bound(8, '5')])
@@ -52,7 +52,7 @@ describe('a disk', () => {
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
-  it('keeps its clear key until a binding holds, to a keeper that has not left meanwhile', () => {
+  it('keeps its clear key until a binding holds, to an unlock server that has not left meanwhile', () => {
     const header = { bindings: [B], hasClearKey: true }
     expect(settle(around(), header, []).hasClearKey).toBe(true)
     expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
@@ -60,24 +60,31 @@ describe('a disk', () => {
   })
 
   const OLD = bound(11, 'c', 'former self')
-  it.each<[string, Partial<Surroundings>, Binding[], Binding[], Binding[], boolean]>([
-    ['changes nothing while all keepers are silent', {}, [B, C], [], [], false],
-    ['keeps a silent keeper', {}, [B, C], [B], [], false],
+  it.each<[string, Partial<ClusterView>, Binding[], Binding[], Binding[], boolean]>([
+    ['changes nothing while all unlock servers are unreachable', {}, [B, C], [], [], false],
+    ['keeps an unreachable unlock server', {}, [B, C], [B], [], false],
     ['changes nothing while it is in no cluster', { others: [] }, [OLD], [], [], false],
     ['drops what the revocation of its new self would miss', {}, [OLD, B], [B], [OLD], false],
-    ['drops a revoked keeper, even if the other is silent', left('c', 'revoked'), [B, C], [], [C], false],
-    ['opens by itself when its last keeper is revoked', left('b', 'revoked'), [B], [], [B], true],
+    [
+      'drops a revoked unlock server, even if the other is unreachable',
+      left('c', 'revoked'),
+      [B, C],
+      [],
+      [C],
+      false,
+    ],
+    ['opens by itself when its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
     ['drops all when it is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
     ['gets no clear key once it has left', left('a', 'removed'), [], [], [], false],
     ['keeps the machines until a named server works', { tang: [TANG] }, [B], [], [], false],
     ['drops them then', { tang: [TANG] }, [B, ROUTER], [ROUTER], [B], false],
-    ['drops a keeper’s older key', {}, [B, bound(12, 'b')], [bound(12, 'b')], [B], false],
+    ['drops an unlock server’s older key', {}, [B, bound(12, 'b')], [bound(12, 'b')], [B], false],
   ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
     expect(settle(around(more), { bindings, hasClearKey: false }, best)).toEqual({ drop, hasClearKey })
   })
 })
 
-it('a keeper deletes a key when its owner is revoked, or when it has itself left for good', () => {
+it('an unlock server deletes a key when its owner is revoked, or when it has itself left for good', () => {
   const cases = [
     left('b', 'revoked'),
     left('a', 'removed'),
@@ -107,7 +114,7 @@ it.each([
 
 it.each([
   ['c opens a too', report({ b: true, c: true }), ['a'], ['a'], false],
-  ['c has just fallen silent', report({ b: true, c: true }), ['a'], null, true],
+  ['c has just become unreachable', report({ b: true, c: true }), ['a'], null, true],
   ['c does not open a', report({ b: true, c: false }), ['a'], ['a'], true],
   ['a is off, and c came later', null, ['a'], [], true],
   ['a is off, and c has its key', null, ['a'], ['a'], false],

@@ -1,4 +1,4 @@
-/** Who could not start now, or after a machine has left. */
+/** Determines which machines cannot unlock their disks, either now or after another machine leaves the cluster. */
 
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -11,22 +11,22 @@ const text = z.string().max(1_024)
 export const diskReportSchema = z.object({
   hasClearKey: z.boolean(),
   takesRecoveryKey: z.boolean(),
-  /** Those that it is bound to, and named servers that it is not. */
+  /** All bound or configured unlock servers. `opens` is true if the server passed its last unlock check. */
   keepers: z.array(z.object({ id: text, name: text, opens: z.boolean() })).max(64),
-  /** Why the last attempt to bind has failed. */
+  /** The error from the last attempt to bind to an unlock server. */
   fault: text.nullable(),
 })
 export type DiskReport = z.infer<typeof diskReportSchema>
 
 export const CHECK_UNLOCK_SERVERS =
-  'bring one of its keepers back, and do not switch it off meanwhile, or it needs the recovery key; `muster disk check` there tries them'
+  'keep the machine powered on until one of its unlock servers is back, or it will need the recovery key; run `muster disk check` on the machine to test them'
 
-/** @param alive the IDs of machines. Of a silent keeper the status tells already. */
+/** Lists a disk's problems. Members whose ID is not in `alive` are already reported as unreachable elsewhere. */
 export function diskProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const damaged: HostProblem = {
     code: `disk.recovery-fails.${name}`,
     severity: 'error',
-    message: `the recovery key’s slot on the disk of ${name} fails its trial, so only its present keepers surely open it`,
+    message: `the recovery key slot on the disk of ${name} failed its test, so the disk may now depend entirely on its current unlock servers`,
     hint: 'back up its volumes, remove the machine, and install it again, on another disk if `dmesg` shows errors',
   }
   return [...unlockServerProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
@@ -35,54 +35,55 @@ export function diskProblems(name: string, report: DiskReport, alive: ReadonlySe
 function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const { hasClearKey, keepers, fault } = report
   const why = fault === null ? '' : ` (${fault})`
-  const names = (some: typeof keepers): string => joinNames(some.map((keeper) => keeper.name))
+  const names = (some: typeof keepers): string => joinNames(some.map((server) => server.name))
   if (hasClearKey)
     return [
       {
         code: `disk.unprotected.${name}`,
         severity: 'warning',
-        message: `the disk of ${name} is not yet protected: it opens by itself until it is bound to a keeper${why}`,
-        hint: 'it needs a server of `disk_encryption.tang`, or without those another encrypted machine on its LAN',
+        message: `the disk of ${name} is not yet protected: its key is stored on the disk until it is bound to an unlock server${why}`,
+        hint: 'make a server in `disk_encryption.tang` reachable; if none is configured, add another encrypted machine on the same LAN',
       },
     ]
   if (!keepers.some(({ opens }) => opens)) {
-    const message = `${name} could not start now: its disk needs one of ${names(keepers) || 'its keepers'}${why}`
+    const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(keepers) || 'its unlock servers'}${why}`
     return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS }]
   }
-  const failing = keepers.filter((keeper) => !keeper.opens && (isTang(keeper) || alive.has(keeper.id)))
+  const failing = keepers.filter((server) => !server.opens && (isTang(server) || alive.has(server.id)))
   if (failing.length === 0) return []
   return [
     {
       code: `disk.keeper-fails.${name}`,
       severity: 'warning',
-      message: `the disk of ${name} is not opened by ${names(failing)}${why}`,
-      hint: 'other keepers still open it. Check that server, or that both machines are on one LAN with port 7945 open',
+      message: `the disk of ${name} cannot be unlocked by ${names(failing)}${why}`,
+      hint: 'other unlock servers still work; check that the failing one is running, and that cluster members share a LAN with port 7945 open',
     },
   ]
 }
 
-export interface AskedMachine {
+export interface MemberDisk {
   readonly id: string
   readonly name: string
-  /** Null if it is silent, is not encrypted, or has only just started. */
+  /** Null if the machine is unreachable, is not encrypted, or has only just started. */
   readonly report: DiskReport | null
-  /** The machines that it has a key for. Null if it has not answered. */
+  /** The IDs of the machines for whose disks this machine has a Tang key. Null if this machine did not respond. */
   readonly keeps: readonly string[] | null
 }
 
-/** Only if the step makes it worse: a machine that is dead can always be removed. @param rest those that stay */
-export function lockOutRefusal(leaver: AskedMachine, rest: readonly AskedMachine[]): Veto | null {
-  const needsLeaver = ({ id, report }: AskedMachine): boolean => {
-    const opens = (keeper: AskedMachine): boolean =>
-      keeper.keeps?.includes(id) === true &&
-      (report?.keepers.some((one) => one.id === keeper.id && one.opens) ?? true)
-    const opensAnyway = report?.hasClearKey || report?.keepers.some((one) => isTang(one) && one.opens)
-    return !opensAnyway && opens(leaver) && !rest.some(opens)
+/** Vetoes a departure if a machine in `rest` depends on the leaving machine to unlock. A dead machine may leave. */
+export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]): Veto | null {
+  const needsLeaver = ({ id, report }: MemberDisk): boolean => {
+    const opens = (server: MemberDisk): boolean =>
+      server.keeps?.includes(id) === true &&
+      (report?.keepers.some((one) => one.id === server.id && one.opens) ?? true)
+    const unlocksWithoutMembers =
+      report?.hasClearKey || report?.keepers.some((one) => isTang(one) && one.opens)
+    return !unlocksWithoutMembers && opens(leaver) && !rest.some(opens)
   }
   const stranded = rest.filter(needsLeaver).map(({ name }) => name)
   if (stranded.length === 0) return null
   return {
-    message: `without ${leaver.name}, nothing that answers now would open the disk of ${joinNames(stranded)}`,
+    message: `without ${leaver.name}, no reachable server could unlock the disk of ${joinNames(stranded)}`,
     hint: 'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
   }
 }
@@ -101,8 +102,8 @@ export function departureWarnings(
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
   // A report also lists tang servers that the disk is not bound to, so only a working server counts.
-  const stays = (keeper: DiskReport['keepers'][number]): boolean =>
-    isTang(keeper) ? keeper.opens : remaining.some(({ id }) => id === keeper.id)
+  const stays = (server: DiskReport['keepers'][number]): boolean =>
+    isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(
     (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(stays),
   )

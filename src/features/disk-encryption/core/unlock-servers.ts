@@ -1,103 +1,104 @@
 /**
- * Who opens an encrypted disk. A keeper is another machine, or a tang server that a person named. A binding is a key
- * slot whose passphrase only that keeper can give back, and any one is enough.
+ * Decides which unlock servers a disk is bound to. An unlock server is another member or an external Tang server. A
+ * binding is a LUKS2 key slot whose passphrase can be decrypted only with that server. One binding is enough to boot.
  *
- *     clear key ──a binding holds──▶ protected ──its last keeper leaves the cluster──▶ clear key
+ *     clear key on disk ──a binding works──▶ protected ──the last unlock server leaves the cluster──▶ clear key on disk
  *
- * A keeper's silence changes nothing: that is what a stolen machine sees.
+ * Unreachable unlock servers never cause a clear key to be stored, because a stolen machine cannot reach them either.
  */
 import type { DepartedMember } from '../../../core/plan/plan.ts'
 
-export interface BackupServer {
-  /** A node's ID, or the URL of a tang server. */
+export interface UnlockServer {
+  /** The node ID of a member, or the URL of an external Tang server. */
   readonly id: string
   readonly name: string
   readonly thumbprint?: string | undefined
 }
 
-export const isTang = ({ id }: Pick<BackupServer, 'id'>): boolean => id.includes('://')
+export const isTang = ({ id }: Pick<UnlockServer, 'id'>): boolean => id.includes('://')
 
 export interface Binding {
   readonly slot: number
-  readonly keeper: BackupServer
-  /** The node whose revocation ends it. After `muster reset` the disk is another one's. */
+  /** The unlock server. */
+  readonly keeper: UnlockServer
+  /** The node ID that created the binding, and whose revocation invalidates it. `muster reset` changes a node's ID. */
   readonly owner: string
-  /** Which key of the keeper. */
+  /** Identifies the unlock server's key that the passphrase is encrypted to. */
   readonly key: string
 }
 
-export interface Neighbour extends BackupServer {
+export interface Neighbour extends UnlockServer {
   readonly isServer: boolean
   readonly isAlive: boolean
-  /** When it was last asked, it had no encrypted disk, and so no keys for others. */
-  readonly isPlain: boolean
+  /** True if the member is known to have an unencrypted disk, and therefore cannot be an unlock server. */
+  readonly isUnencrypted: boolean
   readonly rttMs: number
 }
 
-export interface Surroundings {
+export interface ClusterView {
   readonly self: string
-  /** The other members; none unless this machine is one. */
+  /** The other members. Empty if this machine is not a member. */
   readonly others: readonly Neighbour[]
   readonly departed: readonly { readonly id: string; readonly why: DepartedMember['why'] }[]
-  /** With any of these, no machine is a keeper. */
-  readonly tang: readonly BackupServer[]
+  /** The external Tang servers. If any are configured, members are not used as unlock servers. */
+  readonly tang: readonly UnlockServer[]
 }
 
-/** Beside all servers, which may be at another site. */
+/** How many agents a disk binds to in addition to all servers, because the servers may be on another LAN. */
 const AGENTS_MAX = 3
-/** Above this, silent keepers give way: LUKS2 has 32 slots. */
+/** Above this many bindings, those to unreachable unlock servers are dropped, because LUKS2 has only 32 key slots. */
 const BINDINGS_MAX = 16
 
-const whyLeft = ({ departed }: Pick<Surroundings, 'departed'>, id: string) =>
+const whyLeft = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
   departed.find((one) => one.id === id)?.why
 
 export function wantedUnlockServers(
-  around: Surroundings,
+  view: ClusterView,
   bindings: readonly Binding[],
-): readonly BackupServer[] {
-  if (whyLeft(around, around.self) === 'revoked') return []
-  if (around.tang.length > 0) return around.tang
-  const alive = around.others.filter(({ isAlive }) => isAlive)
-  const distance = ({ id, rttMs, isPlain }: Neighbour): number => {
+): readonly UnlockServer[] {
+  if (whyLeft(view, view.self) === 'revoked') return []
+  if (view.tang.length > 0) return view.tang
+  const alive = view.others.filter(({ isAlive }) => isAlive)
+  const distance = ({ id, rttMs, isUnencrypted }: Neighbour): number => {
     if (bindings.some(({ keeper }) => keeper.id === id)) return -1
-    return isPlain ? Number.MAX_VALUE : rttMs
+    return isUnencrypted ? Number.MAX_VALUE : rttMs
   }
   const agents = alive.filter(({ isServer }) => !isServer).sort((a, b) => distance(a) - distance(b))
   return [...alive.filter(({ isServer }) => isServer), ...agents.slice(0, AGENTS_MAX)]
 }
 
-export interface Settlement {
-  /** To be written before anything is dropped. */
+export interface HeaderUpdate {
+  /** Whether the header must have a clear key. The caller must write it before dropping any binding. */
   readonly hasClearKey: boolean
   readonly drop: readonly Binding[]
 }
 
-/** @param best for wanted keepers, the binding that has just held with the keeper's present key */
+/** Decides how to update the header. `best` has the binding that just worked for each wanted unlock server. */
 export function settle(
-  around: Surroundings,
+  view: ClusterView,
   { bindings, hasClearKey }: { readonly bindings: readonly Binding[]; readonly hasClearKey: boolean },
   best: readonly Binding[],
-): Settlement {
-  const { self, tang, others } = around
-  if (whyLeft(around, self) === 'revoked') return { hasClearKey: false, drop: bindings }
-  const hasLeft = ({ keeper }: Binding): boolean => whyLeft(around, keeper.id) !== undefined
-  const holding = best.filter((binding) => !hasLeft(binding))
+): HeaderUpdate {
+  const { self, tang, others } = view
+  if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
+  const hasLeft = ({ keeper }: Binding): boolean => whyLeft(view, keeper.id) !== undefined
+  const working = best.filter((binding) => !hasLeft(binding))
   const mayComeBack = ({ keeper, owner }: Binding): boolean =>
     bindings.length <= BINDINGS_MAX &&
     (isTang(keeper) || owner === self) &&
     (tang.length > 0 ? tang : others).some(({ id }) => id === keeper.id) &&
-    holding.every((one) => one.keeper.id !== keeper.id)
+    working.every((one) => one.keeper.id !== keeper.id)
   const isReplaced = (binding: Binding): boolean =>
-    holding.length > 0 && holding.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
+    working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
-  // A machine that has left is on its way out of the house, and must not lay its disk open.
-  const isLockedOut = drop.length === bindings.length && whyLeft(around, self) === undefined
-  return { drop, hasClearKey: holding.length === 0 && (hasClearKey || isLockedOut) }
+  // A machine that has left the cluster may be sold or discarded, so it never stores a new clear key.
+  const isLockedOut = drop.length === bindings.length && whyLeft(view, self) === undefined
+  return { drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
 /**
- * Whether a keeper deletes its key for a disk. A machine that was only removed still needs it, for its factory reset or
- * to join again. A keeper that has left for good would hear of no later revocation.
+ * Whether this unlock server deletes its key for the disk of `owner`. A removed owner still needs the key for a factory
+ * reset or to rejoin. An unlock server that left permanently deletes all keys, as it would miss later revocations.
  */
-export const forgetsKey = (around: Pick<Surroundings, 'self' | 'departed'>, owner: string): boolean =>
-  whyLeft(around, owner) === 'revoked' || (whyLeft(around, around.self) ?? 'dead') !== 'dead'
+export const forgetsKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
+  whyLeft(view, owner) === 'revoked' || (whyLeft(view, view.self) ?? 'dead') !== 'dead'
