@@ -154,7 +154,7 @@ export function floorErrors(source: SourceFile): RuleViolation[] {
   })
 }
 
-/** The lowest first. Each imports only those before it, types included (docs/developing.md). */
+/** The lowest first. Each imports only those before it, types included (docs/architecture.md). */
 const LAYERS = [
   'base',
   'state',

@@ -29,7 +29,7 @@ const LINK = /\]\(([^)#:\s]*)(#[^)\s]+)?\)/g
 const PATH = /`((?:src|test|sim|lab|scripts|docs|config|\.ci|\.github)\/[\w./-]*\w|\w[\w./-]*\.ts)\/?`/g
 const NAME = /\b(?:[a-z]+[A-Z]\w*|[A-Z][A-Z_]{3,})\b/g
 /** The other pages name keys and variables of other programs. */
-const ABOUT_THE_SOURCES = [RULEBOOK, 'docs/developing.md']
+const ABOUT_THE_SOURCES = [RULEBOOK, 'docs/developing.md', 'docs/architecture.md']
 const HEADING = /^#+ (.+)$/gm
 
 export function readKnown(root: string, sources: readonly SourceFile[]): KnownReferences {
@@ -61,7 +61,7 @@ const anchorOf = (heading: string): string =>
     .replaceAll(' ', '-')
 
 export const readPages = (root: string): DocPage[] =>
-  ['*.md', '{docs,sim}/**/*.md']
+  ['*.md', 'test/README.md', '{docs,sim}/**/*.md']
     .flatMap((at) => globSync(at, { cwd: root }))
     .map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
 
