@@ -21,7 +21,7 @@ let isDaily = false
 beforeEach(async () => {
   const peers = makePeers()
   onTestFinished(() => peers.end())
-  directory = join(temporary(), 'shelf')
+  directory = join(temporary(), 'local')
   mkdirSync(directory)
   const one = await peers.start()
   const other = await peers.start({ peers: [one.address] })
@@ -31,10 +31,10 @@ beforeEach(async () => {
   asking = other.network.streams
   server = new BackupPeer(one.id, 'rack-1', asking)
   await serveBackups(one.network.streams, {
-    shelf: new BackupFolder('here', directory, true),
+    local: new BackupFolder('here', directory, true),
     pace: new ByteRateLimit(null),
     mayHave: (peer) => servers.has(peer),
-    look: () => found(),
+    catchUp: () => found(),
     isDaily: () => isDaily,
   })
 })
@@ -64,7 +64,7 @@ describe('a server', { timeout: 60_000 }, () => {
 
   it('gives nothing to an agent, and nothing that is no backup', async () => {
     const copy = join(temporary(), 'copy')
-    await expect(server.fetch('../shelf/first', copy)).rejects.toThrow(/does not have that file/)
+    await expect(server.fetch('../local/first', copy)).rejects.toThrow(/does not have that file/)
     servers.clear()
     await expect(server.list()).rejects.toThrow()
     await expect(server.fetch('first', copy)).rejects.toThrow()
