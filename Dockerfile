@@ -28,7 +28,7 @@ COPY --from=build /muster/dist/*.mjs /usr/local/lib/
 
 FROM base AS compose
 RUN apt-get update \
- && apt-get install -y --no-install-recommends ca-certificates curl dnsmasq-base haproxy iptables jq restic \
+ && apt-get install -y --no-install-recommends ca-certificates curl dnsmasq-base haproxy iptables jq restic rsync \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
  && printf '#!/bin/sh\nexec /var/lib/muster/k3s/bin/k3s kubectl "$@"\n' >/usr/local/bin/kubectl \
  && chmod +x /usr/local/bin/kubectl

@@ -27,9 +27,9 @@ const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', arm64: '
 
 /** What Node needs, then the programs that make the mesh, and the group of those who may use the daemon. */
 const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
-/** arping announces the shared address, and restic saves volumes. The others build and install an image. */
+/** arping announces the shared address, and restic and rsync copy volumes. The others build and install an image. */
 const RECOMMENDS = [
-  'iputils-arping, restic',
+  'iputils-arping, restic, rsync',
   'mmdebstrap, debian-archive-keyring, e2fsprogs, fdisk, mtools, grub-common',
   'dnsmasq-base, busybox | busybox-static, cpio, xz-utils',
 ].join(', ')

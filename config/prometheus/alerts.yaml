@@ -52,6 +52,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a problem: {{ $labels.code }}"
           description: "`muster status` on that machine says what it is, and what to do."
+      - alert: MusterBackupNotCopied
+        expr: max by (job, code) (muster_problem{code=~"(backup|volume)[.]not-copied[.].+"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: backups do not reach the folder or bucket: {{ $labels.code }}"
+          description: "`muster status` on the servers shows the error. muster copies the missing backups once it is fixed."
+      - alert: MusterBackupLate
+        expr: max by (job, code) (muster_problem{code=~"backup[.]too-old|volume[.](late|not-off-site)[.].+"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a backup or its off-site copy is overdue: {{ $labels.code }}"
+          description: "`muster status` on a server shows the reason, and what a disaster would lose."
+      - alert: MusterBackupUnsound
+        expr: max by (job, code) (muster_problem{code=~"volume[.](damaged|unfit|shrunk|sparse)[.].+"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a volume backup has failed a check: {{ $labels.code }}"
+          description: "`muster volume list` shows what is wrong, and how to fix it."
       - alert: MusterPathStale
         expr: time() - muster_peer_last_handshake_timestamp_seconds > 600 and on (job, instance, node) muster_peer_alive == 1
         for: 5m

@@ -6,6 +6,7 @@ import { slipFrom } from '../mutation-testing/slip.ts'
 import { mutants } from './list.ts'
 import { modelMutants } from './models.ts'
 import { patchesOf } from './mutant.ts'
+import { volumeMutants } from './volumes.ts'
 
 const { MUSTER_MUTANT: name, MUSTER_SLIP: slip } = process.env
 
@@ -15,7 +16,7 @@ if (slip !== undefined) {
   const change = slipFrom(slip)
   edits.push({ file: change.file, edit: (text) => changed(text, change) })
 } else {
-  const mutant = [...mutants, ...modelMutants].find((one) => one.name === name)
+  const mutant = [...mutants, ...modelMutants, ...volumeMutants].find((one) => one.name === name)
   if (mutant === undefined) throw new Error('MUSTER_MUTANT names no mutant')
   for (const { file, from, to } of patchesOf(mutant)) {
     edits.push({ file, edit: (text) => text.replace(from, () => to) })

@@ -54,7 +54,7 @@ describe('the tree', () => {
   it('refers to nothing that is not there: no file, and no rule', () => {
     const known = readKnown(ROOT, sources)
     const pages = readPages(ROOT)
-    expect(known.rules.size).toBe(17)
+    expect(known.rules.size).toBe(21)
     expect(pages.length).toBeGreaterThan(5)
     expect(sources.flatMap((source) => mentionErrors(known, source))).toEqual([])
     expect(pages.flatMap((page) => pageErrors(known, page))).toEqual([])

@@ -32,7 +32,12 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'server.no-spare',
     'state.other-machine',
   ],
-  'test/features/volumes/decisions.test.ts': ['volume.late.NAME', 'volume.unfit.NAME', 'volume.unscheduled'],
+  'test/features/volumes/decisions.test.ts': [
+    'volume.late.NAME',
+    'volume.not-off-site.NAME',
+    'volume.unfit.NAME',
+    'volume.unscheduled',
+  ],
   'test/features/longhorn/longhorn.test.ts': ['volume.longhorn-unsynced'],
   'test/lab/volume-completeness.test.ts': ['volume.sparse.NAME'],
   'test/lab/volume-commands.test.ts': ['volume.set-aside.NAME'],
@@ -43,6 +48,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'volume.failed.NAME',
     'volume.not-copied.NAME',
     'volume.not-restored.NAME',
+    'volume.shrunk.NAME',
   ],
   'test/features/backups/backups.test.ts': ['backup.not-copied.NAME'],
   'test/host/distribution/etcd/contract.ts': [

@@ -110,6 +110,13 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     }
     await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
     const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
+    const cancelled = tries(`volume move till --to ${agent.name} --yes`)
+    await expect.poll(volume, SOON).toBe(404)
+    await muster('volume cancel till')
+    expect([(await cancelled).stderr, await volume()]).toEqual([
+      expect.stringContaining('cancelled by an operator'),
+      200,
+    ])
     const moving = tries(`volume move till --to ${agent.name} --yes`)
     await expect.poll(volume, SOON).toBe(404)
     await Promise.all([cluster.lab.powerOff(server), moving])
@@ -119,7 +126,7 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
       body: { metadata: { finalizers: [] } },
     })
-    await muster(`volume move till --to ${agent.name} --yes`)
+    expect(await muster(`volume move till --to ${agent.name} --yes`)).not.toContain('could not be copied')
     expect(await books(agent)).toBe('thursday')
   })
 
@@ -171,6 +178,21 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     expect(await problems()).toEqual([])
   })
 
+  it('is reported when it is suddenly empty, and restores default to that state only once it is accepted', async () => {
+    const emptyAndSave = async () => {
+      await sh(agent, `rm ${PATH}/books`)
+      expect((await tries('volume save till')).stderr).toContain('almost empty')
+      expect(await problems()).toEqual(['volume.shrunk.default/till'])
+    }
+    await emptyAndSave()
+    expect((await tries('volume restore till --yes')).stderr).toContain('a newer backup that is almost empty')
+    expect(await books(agent)).toBe('thursday')
+    await emptyAndSave()
+    await muster('volume save till --accept-size')
+    await muster('volume restore till --yes')
+    expect([await books(agent), await problems()]).toEqual(['', []])
+  })
+
   it('says when its backups cannot be read back, until that repository is moved aside', async () => {
     const repository = '/var/lib/usb/volumes/*/default/till'
     await sh(
@@ -188,6 +210,7 @@ describeNeeds(['double'], 'a volume on an agent', () => {
   it('is back after a fire, on machines with other names', async () => {
     await write(agent, 'friday')
     await muster('volume save till')
+    await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
     await muster('snapshot save last')
     await sh(server, `cp -a /var/lib/usb ${DISK_PATH}`)
     cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {

@@ -38,7 +38,17 @@ class Unwell extends FakeDaemon {
       receivedBytes: 5,
       sentBytes: 6,
     }))
-    return createMetrics().text({ version: '1.2.3', status: this.status(), traffic })
+    const { problems, ...status } = this.status()
+    const ofBackups = [
+      'backup.not-copied.s3://shop',
+      'volume.not-off-site.shop/till',
+      'volume.damaged.shop/till',
+    ].map((code) => ({ ...(problems[0] ?? expect.fail()), code, severity: 'warning' as const }))
+    return createMetrics().text({
+      version: '1.2.3',
+      status: { ...status, problems: [...problems, ...ofBackups] },
+      traffic,
+    })
   }
 }
 
@@ -121,6 +131,9 @@ describe('a real Prometheus', () => {
       'MusterDatastoreUnhealthy',
       'MusterRolloutHalted',
       'MusterProblem',
+      'MusterBackupNotCopied',
+      'MusterBackupLate',
+      'MusterBackupUnsound',
       'MusterPathStale',
     ])
   })

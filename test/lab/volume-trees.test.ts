@@ -1,4 +1,5 @@
 /** A seeded property test: after random changes, the mirror and each restored backup equal the volume. */
+import { randomUUID } from 'node:crypto'
 import { execa } from 'execa'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -62,14 +63,15 @@ const changes = fc.array(fc.tuple(operation, fc.nat(0o7777), fc.nat(0o7777)), {
   maxLength: 30,
 })
 
+const describeAfter = async (round: unknown[], cwd: string) =>
+  (await execa('python3', ['-Sc', SCRIPT, JSON.stringify(round)], { cwd })).stdout
+
 it.each(SEEDS)(
   'preserves contents, links, holes, owners, modes, times and xattrs with seed %i',
   async (seed) => {
     // This clock is ahead, so the mirror trusts recent timestamps and copies only the changes.
     const clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }
     await using rig = await createRig({ clock, type: seed % 2 === 1 ? 'ext4' : 'btrfs' })
-    const describeAfter = async (round: unknown[], cwd: string) =>
-      (await execa('python3', ['-Sc', SCRIPT, JSON.stringify(round)], { cwd })).stdout
     const copy = {
       ...PACE,
       clock,
@@ -89,3 +91,22 @@ it.each(SEEDS)(
       expect(await describeAfter([], await rig.restore(snapshot))).toBe(original)
   },
 )
+
+it.each(SEEDS)('a move that copies ahead delivers the same tree with seed %i', async (seed) => {
+  await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
+  const { receive, send, seal, swap } = rig.machine.handlers
+  const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
+  for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {
+    const original = await describeAfter(round, rig.path)
+    const pass = { ...target, isFinal: index % 3 === 2 }
+    const to = { ...target, ...(await receive(target, PACE.signal)) }
+    const sendWith = (secret: string) => send({ ...pass, path: rig.path, to: { ...to, secret } }, PACE.signal)
+    if (index === 0) await expect(sendWith('00')).rejects.toThrow('auth failed')
+    await sendWith(to.secret)
+    await seal(pass, PACE.signal)
+    if (!pass.isFinal) continue
+    await swap(target, PACE.signal)
+    expect(await describeAfter([], target.path), `round ${index}`).toBe(original)
+    target.order = randomUUID()
+  }
+})

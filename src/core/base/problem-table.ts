@@ -304,8 +304,11 @@ export const PROBLEMS = {
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',
+  'volume.not-off-site.NAME':
+    'The folder or bucket has no recent backup of the volume NAME together with its app.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',
   'volume.set-aside.NAME': 'A restore or move set the previous data of a volume aside at the time NAME.',
+  'volume.shrunk.NAME': 'The volume NAME has suddenly become almost empty.',
   'volume.sparse.NAME':
     'restic 0.14 has too little disk space to restore the sparse files of the volume NAME.',
   'volume.unfit.NAME': 'No consistent copy of the volume NAME is possible, so it is backed up while in use.',

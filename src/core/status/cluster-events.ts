@@ -90,10 +90,11 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 
 /** Matches the codes of cluster-wide problems, which every member sees. */
 const CLUSTER_WIDE =
-  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit)\..+)$/
+  /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
-/** Volume backup problems raise events although they are not errors: operators must know before they restore. */
-const DATA_AT_RISK = /^volume\.(?:late|damaged|unfit)\./
+/** Backup problems raise events although they are not errors: operators must know before they restore. */
+const DATA_AT_RISK =
+  /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
   readonly told: DeliveredEvents

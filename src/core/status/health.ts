@@ -63,6 +63,23 @@ export const appWarningsSchema = z.object({
       oldest: z.array(z.object({ claim: z.string().max(512), at: z.number() })).max(16),
     })
     .optional(),
+  /** How many volumes have a backup on another server, and off site with their app. `weakest` lists those most at risk. */
+  protection: z
+    .object({
+      count: z.number(),
+      onOtherServer: z.number(),
+      offSite: z.number(),
+      weakest: z
+        .array(
+          z.object({
+            claim: z.string().max(512),
+            otherServer: z.string().max(253).nullable(),
+            offSiteAt: z.number().nullable(),
+          }),
+        )
+        .max(16),
+    })
+    .optional(),
 })
 export type AppWarnings = Inferred<typeof appWarningsSchema>
 

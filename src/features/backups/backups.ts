@@ -106,8 +106,10 @@ export interface Backups {
   beforeChange(rollout: string): Promise<void>
   /** Saves a backup that counts as scheduled, so that retention deletes no manual backup because of it. */
   beforeShutdown(): Promise<SavedBackup>
-  /** Saves a backup after a volume was created. It replaces only the previous backup of this kind. */
-  afterNewVolume(): Promise<SavedBackup>
+  /** Makes a backup that has its own retention. Its name must begin with `new-volume-` for 0.3.0 to know that. */
+  afterAppChange(): Promise<SavedBackup>
+  /** The names of the folder and the bucket. Empty if automatic backups are off, or the datastore is external. */
+  destinations(): string[]
   /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -150,7 +152,12 @@ export function startBackups(options: BackupOptions): Backups {
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
-    afterNewVolume: () => saver.save(nameFor('new-volume', options.clock.now()), true),
+    afterAppChange: () => saver.save(nameFor('new-volume-or-app', options.clock.now()), true),
+    destinations() {
+      const { usesDefault, schedule } = options.settings
+      const names = usesDefault || schedule !== null ? places.external.places.map(({ name }) => name) : []
+      return names.length > 0 && options.cluster()?.isOwnDatastore ? names : []
+    },
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {

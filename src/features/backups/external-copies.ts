@@ -17,7 +17,9 @@ interface Cluster {
   readonly servers: readonly { readonly name: string; readonly alive: boolean }[]
 }
 
-const RETRY_MS = 10 * 60_000
+const CHECK_MS = 10 * 60_000
+/** The interval while a destination is known to lack a backup. */
+const RETRY_MS = 60_000
 
 export async function applyRetention(
   place: BackupDestination,
@@ -60,7 +62,8 @@ export class ExternalCopies {
 
   /** Uploads the backups that a destination has missed, for example while it was offline. */
   async retryMissing(cluster: Cluster): Promise<void> {
-    if (this.#isRetrying || this.#context.clock.monotonic() - this.#retriedAt < RETRY_MS) return
+    const intervalMs = this.lacking.values().some(({ size }) => size > 0) ? RETRY_MS : CHECK_MS
+    if (this.#isRetrying || this.#context.clock.monotonic() - this.#retriedAt < intervalMs) return
     this.#isRetrying = true
     this.#retriedAt = this.#context.clock.monotonic()
     try {

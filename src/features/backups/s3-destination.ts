@@ -119,6 +119,14 @@ export class S3Destination implements BackupDestination {
     })
   }
 
+  /** Deletes the first page of objects directly below a prefix. */
+  removeBelow(prefix: string): Promise<void> {
+    return this.#withBucket(async (bucket) => {
+      const found = await bucket.list(`${this.#at.prefix}${prefix}`, null)
+      for (const { key } of found?.objects ?? []) await bucket.remove(key)
+    })
+  }
+
   #keyOf(name: string): string {
     return `${this.#at.prefix}${name}${BACKUP_EXTENSION}`
   }

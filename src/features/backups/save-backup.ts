@@ -153,7 +153,8 @@ const invalidName = (name: string): BackupError =>
 const nameTaken = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
 
-export const nameFor = (occasion: Occasion, now: number): string => `${occasion}-${timeText(now)}`
+export const nameFor = (occasion: `${Occasion}${string}`, now: number): string =>
+  `${occasion}-${timeText(now)}`
 
 /** Formats a time in UTC, such as 20261220-073018. */
 const timeText = (at: number): string =>

@@ -21,6 +21,9 @@ const ofPath = z.object({
     .refine((path) => isAbsolute(path) && resolve(path) !== '/'),
 })
 const repository = z.object({ address: z.string().startsWith('rest:http://'), password: z.string() })
+const ofPass = ofPath.extend({ order: z.uuid(), isFinal: z.boolean() })
+const host = z.union([z.ipv4(), z.ipv6()])
+const listener = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
 const asideSchema = z.string().max(4_200).nullable()
 
 const CALLS = {
@@ -30,7 +33,14 @@ const CALLS = {
     asks: ofPath.extend({
       repository,
       method: methodSchema,
-      about: snapshotSchema.pick({ at: true, machine: true, volume: true, cluster: true }),
+      about: snapshotSchema.pick({
+        at: true,
+        machine: true,
+        volume: true,
+        cluster: true,
+        serial: true,
+        baseline: true,
+      }),
       isUrgent: z.boolean(),
     }),
     gives: savedSchema,
@@ -45,8 +55,12 @@ const CALLS = {
   /** Puts that in the volume's place. It can be repeated. Both calls say where the former data went. */
   swap: { asks: ofPath.extend({ order: z.uuid() }), gives: asideSchema },
   retire: { asks: ofPath, gives: asideSchema },
+  /** One pass of a move: the target listens, the source sends, and the target syncs. 0.3.0 lacks these calls. */
+  receive: { asks: ofPath.extend({ order: z.uuid(), host }), gives: listener },
+  send: { asks: ofPass.extend({ to: listener.extend({ host }) }), gives: z.null() },
+  seal: { asks: ofPass, gives: z.null() },
   /** These two go to servers. */
-  backups: { asks: z.object({ claim: claimSchema }), gives: backupsSchema },
+  backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   wake: { asks: z.null(), gives: z.null() },
 }
 type Name = keyof typeof CALLS

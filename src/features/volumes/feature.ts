@@ -5,16 +5,19 @@ import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { VOLUME_ROUTES } from './api.ts'
+import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { errorOf } from './errors.ts'
-import type { VolumesOptions } from './volumes.ts'
 import { Volumes } from './volumes.ts'
 
-export function volumesFeature(context: FeatureContext, datastore: VolumesOptions['datastore']): Feature {
+export function volumesFeature(
+  context: FeatureContext,
+  backups: Omit<DatastoreBackups, 'settings'>,
+): Feature {
   const volumes = new Volumes({
     ...context,
     stateDirectory: context.config.stateDirectory,
     settings: context.config.backups,
-    datastore,
+    datastore: { ...backups, settings: context.settings },
     rules: () => context.settings().k3s?.rules ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
@@ -35,6 +38,13 @@ export function volumesFeature(context: FeatureContext, datastore: VolumesOption
 function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
   const late = volumes.filter(({ isLate }) => isLate)
   if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', late.length]
+  const exposed = volumes.filter(({ offSiteAt }) => offSiteAt === null)
+  if (volumes.length > 0)
+    yield [
+      'muster_volumes_not_off_site',
+      'Volumes without an off-site backup that includes their app',
+      exposed.length,
+    ]
   const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
   if (Number.isFinite(oldest))
     yield ['muster_volume_backup_timestamp_seconds', 'The oldest of the volumes’ newest backups', oldest]

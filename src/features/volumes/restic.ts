@@ -80,7 +80,13 @@ async function restic(repository: Repository, args: readonly string[], given: To
   }
 }
 
-export const createRepository = (repository: Repository, pace: Pace) => restic(repository, ['init'], pace)
+/** @param like gives its chunker parameters to the new repository, so that copies between the two are deduplicated */
+export const createRepository = (repository: Repository, pace: Pace, like?: Repository) =>
+  restic(
+    { ...like, ...repository },
+    ['init', ...(like ? ['--copy-chunker-params', '--from-repo', like.address] : [])],
+    pace,
+  )
 
 /** Backs up a directory. The snapshot contains the directory itself, which preserves its owner and mode. */
 export function saveDirectory(

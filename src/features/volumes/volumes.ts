@@ -23,15 +23,20 @@ import {
 } from '../../host/distribution/control-plane.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
-import type { BackupSettings, Backups } from '../backups/backups.ts'
+import type { BackupSettings } from '../backups/backups.ts'
+import type { DatastoreBackups } from './backup-server/app-backups.ts'
+import { AppBackups } from './backup-server/app-backups.ts'
 import { type BackupServer, TOOLS } from './backup-server/backup-server.ts'
-import { backupsHere, findBackups, placeOrder } from './backup-server/place-order.ts'
+import { backupsHere, findBackups } from './backup-server/find-backups.ts'
+import { placeOrder } from './backup-server/place-order.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
 import { volumeCaller, volumeCallHandler } from './calls.ts'
 import { type FoundBackups, type Listing, listed, type Planned, type VolumeRequest } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
+import { offSiteOf, otherServerOf } from './core/protection.ts'
 import type { ClusterView, LocalVolume } from './core/record.ts'
+import { awaitsRecovery } from './core/record.ts'
 import { errorOf, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
 import { readInventory } from './kubernetes/inventory.ts'
@@ -47,24 +52,21 @@ export interface VolumesOptions
   readonly stateDirectory: string
   readonly settings: BackupSettings
   readonly origin: OriginOptions
-  readonly datastore: Pick<Backups, 'newest' | 'afterNewVolume'>
+  readonly datastore: DatastoreBackups
   readonly log: WriteLog
   everyMs(): number | null
   rules(): readonly K3sRule[]
 }
 
-/** For apps that make volumes all the time. */
-const DATASTORE_REST_MS = 15 * 60_000
-
 export class Volumes {
   readonly #options: VolumesOptions
   readonly peerCall: PeerCallHandler
-  readonly #loops: readonly [passes: ControllerLoop, sweeps: ControllerLoop]
+  readonly #loops: readonly ControllerLoop[]
   readonly #stores: Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #seen: { readonly volumes: readonly LocalVolume[]; readonly view: ClusterView } | null = null
-  #datastoreSavedAt = Number.NEGATIVE_INFINITY
+  readonly #apps: AppBackups
 
   constructor(options: VolumesOptions) {
     this.#options = options
@@ -90,7 +92,16 @@ export class Volumes {
       withServer: (use) => this.#withServer(use),
       wake: () => passes.wake(),
     })
+    this.#apps = new AppBackups(options.datastore)
     this.#loops = [
+      new ControllerLoop({
+        reconcile: () => this.#backUpApps(),
+        onError: (error) => {
+          log('warn', 'backup.failed', { message: errorOf(error).message })
+          return IDLE_MS
+        },
+        isCoalesced: true,
+      }),
       passes,
       new ControllerLoop({ reconcile: () => holder.sweep().then(() => IDLE_MS), onError, isCoalesced: true }),
     ]
@@ -103,9 +114,9 @@ export class Volumes {
     }
     this.peerCall = volumeCallHandler({
       ...holder.handlers,
-      backups: ({ claim }, signal) => this.#withServer((server) => backupsHere(server, claim, signal)),
-      async wake() {
-        passes.wake()
+      backups: (asked, signal) => this.#withServer((server) => backupsHere(server, asked, signal)),
+      wake: async () => {
+        this.#scheduler.expectOrder()
         return null
       },
     })
@@ -141,7 +152,9 @@ export class Volumes {
       .filter(({ policy }) => policy.method !== null)
       .map((volume) => ({
         claim: volume.claim,
-        at: volume.record?.backup?.at ?? null,
+        at: awaitsRecovery(volume, view) ? null : (volume.record?.backup?.at ?? null),
+        otherServer: otherServerOf(volume, view),
+        offSiteAt: offSiteOf(volume, view)?.at ?? null,
         isLate: isLate(volume, view),
       }))
   }
@@ -157,43 +170,35 @@ export class Volumes {
   }
 
   async #pass(woken: AbortSignal): Promise<number> {
+    if (this.#options.status().restore !== undefined) {
+      this.#scheduler.abortJobs('the datastore is being restored')
+      this.#apps.noteRestore()
+      return BUSY_MS
+    }
     if (!runsControlPlane(this.#options)) {
       // A server that is starting polls quickly: after a power cut during a restore, an app waits for the first pass.
       if (this.#isBackupServer()) return BUSY_MS
-      this.#scheduler.volumes = []
+      this.#scheduler.volumes = null
       return IDLE_MS
     }
-    if (this.#options.status().restore !== undefined) {
-      this.#scheduler.abortJobs('the datastore is being restored')
-      return BUSY_MS
-    }
-    const restMs = await this.#withServer((server) => this.#scheduler.pass(server, woken))
-    if (restMs === IDLE_MS && this.#view().isLeader) this.#saveDatastore(this.#scheduler.volumes)
-    return restMs
+    return await this.#withServer((server) => this.#scheduler.pass(server, woken))
   }
 
   /** Caches the state for `problems`, which runs while the status is built and so cannot read the status itself. */
   #remember(): void {
     const { volumes } = this.#scheduler
-    this.#seen = volumes.length === 0 ? null : { volumes, view: this.#view() }
+    this.#seen = volumes?.length ? { volumes, view: this.#view() } : null
   }
 
-  /** After a fire, a volume comes back only if the datastore's backup knows it, and that is made once a day. */
-  #saveDatastore(volumes: readonly LocalVolume[]): void {
-    const { datastore, settings, log } = this.#options
-    const newest = datastore.newest()
-    const isWanted = this.#stores.external.length > 0 && (settings.usesDefault || settings.schedule !== null)
+  async #backUpApps(): Promise<number> {
+    const { volumes } = this.#scheduler
     if (
-      !isWanted ||
-      newest === null ||
-      this.#options.clock.monotonic() - this.#datastoreSavedAt < DATASTORE_REST_MS
+      volumes !== null &&
+      this.#options.datastore.destinations().length > 0 &&
+      runsControlPlane(this.#options)
     )
-      return
-    if (!volumes.some(({ record }) => record?.backup && record.since > (newest.at ?? 0))) return
-    this.#datastoreSavedAt = this.#options.clock.monotonic()
-    datastore
-      .afterNewVolume()
-      .catch((error: unknown) => log('warn', 'backup.failed', { message: errorOf(error).message }))
+      await this.#withServer((server) => this.#apps.pass(server, volumes))
+    return IDLE_MS
   }
 
   #view(): ClusterView {
@@ -203,14 +208,17 @@ export class Volumes {
       cluster: cluster.id ?? '',
       self: self.id,
       isLeader: cluster.leader === self.id,
-      machines: this.#options.members().map(({ id, name, role, alive, stage }) => ({
+      machines: this.#options.members().map(({ id, name, address, role, alive, stage }) => ({
         id,
         name,
+        address,
         alive,
         isReady: stage === 'ready',
         isServer: role === 'server',
         isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
       })),
+      external: this.#stores.external.map((store) => store.place()),
+      placesWithApp: this.#apps.placesWithApp,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),
     }

@@ -44,6 +44,7 @@ export function factsOf(
     ...(apps.length === 0 ? [] : [['apps up', outOf(apps.filter(isUp), apps)] as const]),
     ...(backup === null ? [] : [['last backup', backupText(backup, now)] as const]),
     ...(saved === undefined ? [] : [savedFact(saved, now, mayName)]),
+    ...protectionFacts(health?.remarks?.protection, now, mayName),
     ...(volumes === 0
       ? []
       : [['not in the backup', `${volumes} volume${volumes === 1 ? '' : 's'}`] as const]),
@@ -59,6 +60,27 @@ function savedFact(
   if (!mayName) return ['oldest backup of a volume', ago(oldest[0]?.at ?? 0)]
   const rest = count > oldest.length ? [`${count - oldest.length} more with newer backups`] : []
   return ['volumes saved', [...oldest.map(({ claim, at }) => `${claim} ${ago(at)}`), ...rest].join(', ')]
+}
+
+function protectionFacts(
+  protection: AppWarnings['protection'],
+  now: Date,
+  mayName: boolean,
+): [string, string][] {
+  if (protection === undefined) return []
+  const { count, onOtherServer, offSite, weakest } = protection
+  const fact = (some: number, details: string[]): string =>
+    `${some} of ${count} volumes${mayName && some > 0 ? `: ${details.join(', ')}` : ''}`
+  const servers = weakest.map(({ claim, otherServer }) =>
+    otherServer === null ? `not ${claim}` : `${claim} on ${otherServer}`,
+  )
+  const ages = weakest.map(({ claim, offSiteAt: at }) =>
+    at === null ? `not ${claim}` : `${claim} ${durationText(roughly(now.getTime() - at))} ago`,
+  )
+  return [
+    ['on another server', fact(onOtherServer, servers)],
+    ['off site with app', fact(offSite, ages)],
+  ]
 }
 
 const outOf = (some: readonly unknown[], all: readonly unknown[]): string => `${some.length} of ${all.length}`

@@ -209,6 +209,17 @@ describe('a person is told', () => {
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
   })
 
+  it.each([
+    'backup.too-old',
+    'backup.not-copied.s3://shop',
+    ...['not-copied', 'not-off-site', 'damaged', 'shrunk'].map((kind) => `volume.${kind}.shop/till`),
+  ])('of the backup warning %s', (code) => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.change({ problems: [problem({ code, severity: 'warning' })] })
+    expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
+  })
+
   it('of many agents at once by one event, however many there are, and of all else beside them', () => {
     const watcher = new Watcher()
     watcher.look()

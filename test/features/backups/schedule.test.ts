@@ -119,7 +119,7 @@ describe('old backups', () => {
   })
 
   it('for new volumes push out no daily one', () => {
-    const extra = ['01', '02'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
+    const extra = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
     expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { backupServerOf, homeFor, nextJob } from '../../../src/features/volumes/core/jobs.ts'
 import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
 import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
+import { offSiteOf, otherServerOf } from '../../../src/features/volumes/core/protection.ts'
 import {
   type ClusterView,
   type LocalVolume,
@@ -10,6 +11,7 @@ import {
   type VolumeRecord,
 } from '../../../src/features/volumes/core/record.ts'
 import {
+  alternativesTo,
   chooseSnapshot,
   expiredSnapshots,
   type Snapshot,
@@ -26,12 +28,15 @@ const view = (self: string, silent = '', more: Partial<ClusterView> = {}): Clust
   machines: [...'abcd'].map((id) => ({
     id,
     name: id,
+    address: id,
     isServer: id !== 'd',
     isReady: true,
     alive: !silent.includes(id),
   })),
   everyMs: HOUR,
   now: NOW,
+  external: [],
+  placesWithApp: () => null,
   ...more,
 })
 const on = (machine: string, record: Partial<VolumeRecord> | null = null, annotations = {}): LocalVolume => ({
@@ -57,10 +62,12 @@ const savedAgo = (hours: number, misfit: string | null = null): Partial<VolumeRe
     misfit,
   },
 })
-const jobs = (volume: LocalVolume, silent = '', more: Partial<ClusterView> = {}): string =>
+const jobs = (volume: LocalVolume, silent = '', more: Partial<ClusterView> = {}, ms = 0): string =>
   [...'abc']
     .flatMap((self) => {
-      const job = silent.includes(self) ? null : nextJob(volume, view(self, silent, more))
+      const job = silent.includes(self)
+        ? null
+        : nextJob(volume, view(self, silent, more), { sinceRenewal: ms, sinceAnnouncement: ms, sinceJob: ms })
       return job === null ? [] : `${self}: ${job}`
     })
     .join(', ')
@@ -122,14 +129,15 @@ it.each([
     kind: 'restore',
     step,
     by: 'b',
-    at: NOW - hours * HOUR,
+    // The owner's clock is wrong, which must not matter.
+    at: 0,
     cluster: 'ours',
     to: 'd',
     snapshot: null,
     object: {},
     progress: '',
   }
-  expect(jobs(on('d', { order }), silent)).toBe(expected)
+  expect(jobs(on('d', { order }), silent, {}, hours * HOUR)).toBe(expected)
 })
 
 it('volumes of one lost machine stay together, and those of two stay apart', () => {
@@ -182,7 +190,7 @@ describe('of many backups', () => {
   it('a restore takes the newest sound one of this cluster, unless a person says otherwise', () => {
     const all = [made(4), made(3), made(2, { kind: 'unfit' }), made(1, { cluster: 'drill' })]
     const chosen = (hours: number | null, live = false) =>
-      chooseSnapshot(all, { at: hours && NOW - hours * HOUR, live }, 'ours')
+      chooseSnapshot(all, { at: hours && NOW - hours * HOUR, live }, 'ours', NOW)
     expect([chosen(null), chosen(null, true), chosen(4), chosen(5)]).toEqual([all[1], all[2], all[0], null])
   })
 
@@ -200,7 +208,27 @@ describe('of many backups', () => {
     const [old, recent] = [made(3_000), made(30.5)]
     expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
     expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
-    expect(expiredSnapshots([old, ...hourly(1, { volume: 'pvc-2' })])).toEqual([old])
+    expect(expiredSnapshots([old, ...hourly(1_400, { volume: 'pvc-2' })])).toContain(old)
+    expect(expiredSnapshots([recent, made(-9_000, { volume: 'pvc-2' })])).toEqual([])
+  })
+
+  const large = { bytes: 21e6 }
+  it.each([
+    ['dated in the future by 0.3.0', made(-9_000, large), 'dated in the future'],
+    ['of an emptied volume', made(0, { bytes: 4_096, baseline: 21e6 }), 'almost empty'],
+  ])('one %s is restored only on request, and stops an automatic restore', (_, odd, doubt) => {
+    const good = made(1, large)
+    const chosen = (at: number | null) => chooseSnapshot([odd, good], { at, live: false }, 'ours', NOW)
+    expect([chosen(null), chosen(odd.at)]).toEqual([good, odd])
+    expect(alternativesTo(good, [odd, good]).doubts).toEqual([expect.stringContaining(doubt)])
+  })
+
+  it('a restore names the last backup of an earlier claim, and doubts an empty backup by 0.3.0', () => {
+    const [former, fresh] = [made(1, large), made(0, { volume: 'pvc-2' })]
+    expect(alternativesTo(fresh, [former, fresh])).toEqual({
+      doubts: ['there is a much larger backup, which --at 2026-12-20T11:00:00Z restores'],
+      notes: [expect.stringContaining('an earlier claim')],
+    })
   })
 })
 
@@ -233,4 +261,26 @@ it('problems name their cure, and go with it', () => {
   expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
   expect(codes(on('d', null, { [HOW]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
+})
+
+it('a volume is off site only where an undamaged copy and its app are, and it is a problem if that is overdue', () => {
+  const copy = (place: string, damage: string | null = null) => ({
+    place,
+    fault: null,
+    checkedAt: NOW,
+    damage,
+  })
+  const state = (more: Partial<VolumeRecord>, withApp: string) => {
+    const volume = on('a', { ...savedAgo(0), copies: [copy('b'), copy('s3')], ...more })
+    const seen = view('a', '', { placesWithApp: () => [withApp] })
+    const isOverdue = volumeProblems([volume], seen).some(
+      ({ code }) => code === 'volume.not-off-site.shop/till',
+    )
+    return [otherServerOf(volume, seen), offSiteOf(volume, seen)?.at, isOverdue]
+  }
+  expect(state({}, 's3')).toEqual(['b', NOW, false])
+  expect(state({}, 'usb')).toEqual(['b', undefined, true])
+  expect(state({ copies: [copy('b'), copy('s3', 'rot')] }, 's3')).toEqual(['b', undefined, true])
+  expect(state({ copies: [copy('a')], copiedAt: { s3: 1 } }, 's3')).toEqual([null, 1, true])
+  expect(state({ cluster: 'lost' }, 's3')).toEqual([null, undefined, false])
 })

@@ -30,16 +30,30 @@ export interface VolumeAge {
   /** The time of the volume's newest backup, or null if there is no backup yet. */
   readonly at: number | null
   readonly isLate: boolean
+  /** The server with the newest backup, or null if no machine other than the volume's own has it. */
+  readonly otherServer: string | null
+  /** The time of the newest backup that is in a folder or bucket together with its app, or null. */
+  readonly offSiteAt: number | null
 }
 
 /** The status lists this many of the volumes with the oldest backups. */
 const OLDEST_MAX = 8
 
-export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved'> {
+export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {
   const saved = ages
     .flatMap(({ claim, at }) => (at === null ? [] : { claim, at }))
     .sort((a, b) => a.at - b.at)
-  return saved.length === 0 ? {} : { saved: { count: saved.length, oldest: saved.slice(0, OLDEST_MAX) } }
+  if (saved.length === 0) return {}
+  const protection = {
+    count: ages.length,
+    onOtherServer: ages.filter(({ otherServer }) => otherServer !== null).length,
+    offSite: ages.filter(({ offSiteAt }) => offSiteAt !== null).length,
+    weakest: ages
+      .toSorted((a, b) => (a.offSiteAt ?? 0) - (b.offSiteAt ?? 0))
+      .slice(0, OLDEST_MAX)
+      .map(({ claim, otherServer, offSiteAt }) => ({ claim, otherServer, offSiteAt })),
+  }
+  return { saved: { count: saved.length, oldest: saved.slice(0, OLDEST_MAX) }, protection }
 }
 
 export type Departure = 'remove' | 'revoke' | 'replace' | 'reset' | 'erase'

@@ -8,7 +8,7 @@ const DAY_MS = 86_400_000
  * How many backups are retained for each trigger, which is also the prefix of their names. Three backups reach back to
  * before a change, its correction and its rollback.
  */
-const KEPT_OF = { 'before-change': 3, 'new-volume': 1 } as const
+const KEPT_OF = { 'before-change': 3, 'new-volume': 3 } as const
 export type Occasion = keyof typeof KEPT_OF
 export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
 

@@ -1,74 +1,115 @@
 /** Backs up one volume to this server, and copies the backup to the folder and the bucket. */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { backupServerOf } from '../core/jobs.ts'
 import type { Method } from '../core/policy.ts'
-import type { Copy, LocalVolume, VolumeRecord } from '../core/record.ts'
-import { DAY_MS, expiredSnapshots } from '../core/snapshots.ts'
+import { copiedTimes } from '../core/protection.ts'
+import type { Copy, LocalVolume, Machine } from '../core/record.ts'
+import type { Snapshot } from '../core/snapshots.ts'
+import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
-import { changeRecord, recordName } from '../kubernetes/records.ts'
-import type { Repository } from '../restic.ts'
-import { NoRoom } from '../room.ts'
-import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
+import { changeIfCurrent, changeRecord, recordName } from '../kubernetes/records.ts'
+import { type BackupServer, livingMachine, type Work, wakeServers } from './backup-server.ts'
+import { transferMs, whileResponding, withDeadline } from './deadlines.ts'
 import { dump } from './dump.ts'
+import { findBackups } from './find-backups.ts'
+import { isCheckDue, maintain, makingRoom, ownRepository, readableOf } from './repositories.ts'
 import type { Store } from './stores.ts'
 
-/** The share of the data that the daily check reads. That covers about three quarters of it in a month. */
-const READ_BACK_PERCENT = 5
-
-/** @throws if this server did not get the backup. What else went wrong is in the record */
+/** @throws if this server did not get the backup. Failed copies and checks are stored in the record */
 export async function backUp(
   server: BackupServer,
   volume: LocalVolume,
   method: Method,
   work: Work,
-): Promise<VolumeRecord> {
-  const change = (fields: Partial<VolumeRecord>) => changeRecord(server, volume, () => fields)
-  // Create the key first: a datastore backup that contains the record must also contain the key.
-  await server.key()
+): Promise<void> {
   const triedAt = server.clock.now()
-  const before = await change({})
-  const copyIn = (store: Store): Copy => ({
-    place: store.place(),
-    checkedAt: null,
-    damage: null,
-    ...before.copies.find(({ place }) => place === store.place()),
-    fault: null,
+  const { repository, backup, baseline } = await withDeadline(
+    server,
+    transferMs(volume),
+    work.signal,
+    (signal) => saveHere(server, volume, method, { ...work, signal }),
+  ).catch(async (error: unknown) => {
+    if (!work.signal.aborted)
+      await changeIfCurrent(server, volume, () => ({ triedAt, fault: errorOf(error) }))
+    throw error
   })
-  const { repository, backup } = await saveHere(server, volume, method, work).catch(
-    async (error: unknown) => {
-      if (!work.signal.aborted) await change({ triedAt, fault: errorOf(error) })
-      throw error
-    },
-  )
-  // Until the other places have it, the record names only their troubles.
-  const troubled = before.copies.filter(
-    ({ place, fault, damage }) => place !== server.own.place() && (fault ?? damage) !== null,
-  )
-  await change({
+  const before = volume.record?.copies ?? []
+  const own = copyIn(server.own, before)
+  // An entry without a fault means that the store has the newest backup, so only external entries with problems stay.
+  const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
+  const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
     backup,
+    baseline,
     keeper: server.view().self,
+    full: {},
     fault: null,
-    copies: [copyIn(server.own), ...troubled],
-  })
-  const copies = [await maintain(server, server.own, repository, copyIn(server.own), work)]
-  for (const store of server.external) {
-    try {
-      work.report(`copying it to ${store.place()}`)
-      const there = await copyTo(store, repository, server, volume.claim, work)
-      copies.push(await maintain(server, store, there, copyIn(store), work))
-    } catch (error) {
-      work.signal.throwIfAborted()
-      copies.push({ ...copyIn(store), fault: errorOf(error) })
-    }
-  }
-  return await change({ copies })
+    copies: [own, ...troubled],
+    copiedAt: copiedTimes(current),
+  }))
+  const checked = await maintain(server, server.own, repository, own, work)
+  await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
 }
 
-export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, work: Work) {
+const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
+  place: store.place(),
+  checkedAt: null,
+  damage: null,
+  ...copies.find(({ place }) => place === store.place()),
+  fault: null,
+})
+
+/** Copies this server's backups of a volume to the folder and the bucket. `before` has their last check results. */
+export async function copyOffSite(
+  server: BackupServer,
+  volume: LocalVolume,
+  before: readonly Copy[],
+  work: Work,
+): Promise<void> {
+  const { claim, record } = volume
+  const { tools } = server
+  const key = await server.key()
+  const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
+    const limited = { ...work, signal }
+    const from = await server.own.find(key, claim)
+    if (
+      from === null ||
+      !(await tools.listSnapshots(from, limited).catch(readableOf)).some(
+        ({ at }) => at === record?.backup?.at,
+      )
+    )
+      throw new VolumeError(`${server.own.place()} no longer has it`, `run \`muster volume save ${claim}\``)
+    const to = await store.findOrCreate(key, claim, limited, from)
+    const copy = (signal: AbortSignal) => tools.copySnapshots(from, to, [], { ...work, signal })
+    if (store.kind === 'bucket') await copy(signal)
+    else
+      await makingRoom(server, store, to, limited, () => tools.withinRoom(to.address, 'backup', signal, copy))
+    return await maintain(server, store, to, copyIn(store, before), limited)
+  }
+  const copies = [copyIn(server.own, before)]
+  for (const store of server.external) {
+    work.report(`copying it to ${store.place()}`)
+    const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>
+      whileResponding(server, store, claim, limited, (signal) => copyTo(store, signal)),
+    )
+    copies.push(
+      await copying.catch((error: unknown) => ({ ...copyIn(store, before), fault: errorOf(error) })),
+    )
+    work.signal.throwIfAborted()
+  }
+  await changeIfCurrent(server, volume, () => ({ copies }))
+}
+
+/** Returns the volume's machine, after checking that the volume's directory is the one that was backed up before. */
+export async function sourceOf(
+  server: BackupServer,
+  volume: LocalVolume,
+  signal: AbortSignal,
+): Promise<Machine> {
   const { claim, machine, path, name, record } = volume
   const source = livingMachine(server, machine)
-  const state = await server.call(source, 'look', { path }, work.signal)
+  const state = await server.call(source, 'look', { path }, signal)
   const restore = `run \`muster volume restore ${claim}\``
   if (state === 'missing') throw new VolumeError(`${machine} has no directory ${path}`, restore)
   // On a new disk the kubelet may have created an empty directory, which must not become the newest backup.
@@ -77,21 +118,24 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
       `${path} on ${machine} is not the directory that was saved before`,
       `${restore}; or, if it has the right data, \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
     )
-  const repository = await server.own
-    .findOrCreate(await server.key(), claim, work)
-    .catch((error: unknown) => {
-      const { message, hint } = errorOf(error)
-      throw new VolumeError(`on ${server.own.place()}, ${message}`, hint)
-    })
+  return source
+}
+
+/** Saves a snapshot to this server's repository, without recording it as the newest backup. */
+export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, work: Work) {
+  const { claim, machine, path, name } = volume
+  // Create the key first: a datastore backup that contains the record must also contain the key.
+  await server.key()
+  const repository = await ownRepository(server, claim, work)
   const doing = `saving it to ${server.own.place()}`
   work.report(doing)
-  // restic takes whole seconds.
   const about = {
-    at: 1_000 * Math.floor(server.clock.now() / 1_000),
+    ...(await nextInSeries(server, volume, work.signal)),
     machine,
     volume: name,
     cluster: server.view().cluster,
   }
+  const source = await sourceOf(server, volume, work.signal)
   const applied = method.kind === 'dump' ? await dump(server, claim, method, work.signal) : method
   const terms = {
     host: server.host(),
@@ -100,97 +144,58 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     onBytes: (sum: number) => work.report(`${doing}: ${inMebibytes(sum)}`),
   }
   const { given, snapshot } = await makingRoom(server, server.own, repository, work, () =>
-    server.tools.lend(repository, terms, (lent, signal) =>
-      server.call(
+    server.tools.lend(repository, terms, async (lent, signal) => {
+      const saved = await server.call(
         source,
         'save',
         { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
         signal,
-      ),
-    ),
+      )
+      // If another job has superseded this one, the snapshot is discarded.
+      await changeIfCurrent(server, volume, () => ({}))
+      return saved
+    }),
   )
   if (snapshot === null) throw new Error(`${machine} has sent no backup`)
-  server.log('info', 'volume.saved', {
-    claim,
-    kind: given.kind,
-    bytes: given.bytes,
-    pausedMs: given.pausedMs,
+  const { kind, bytes, pausedMs } = given
+  server.log('info', 'volume.saved', { claim, kind, bytes, pausedMs })
+  const size = { bytes, baseline: about.baseline }
+  return {
+    repository,
+    snapshot,
+    backup: { ...given, at: about.at, isShrunk: hasShrunk(size) },
+    baseline: baselineAfter(size),
+  }
+}
+
+const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
+  hasShrunk(size) ? size.baseline : size.bytes
+
+/** Reserves the next snapshot's serial, and finds its baseline (rule 19). */
+async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
+  const { record, claim } = volume
+  // A record may be new, rewritten by an older release, or from a restored datastore. So also ask the stores, once a day.
+  const isKnown = record?.baseline !== undefined && !isCheckDue(server, copyIn(server.own, record.copies))
+  const [last] = isKnown ? [] : newestFirst((await findBackups(server, claim, signal)).backups)
+  // restic takes whole seconds.
+  const at = 1_000 * Math.floor(server.clock.now() / 1_000)
+  const { serial } = await changeIfCurrent(server, volume, (current) => ({
+    serial: Math.max(at, (current.serial ?? current.backup?.at ?? 0) + 1, last ? serialOf(last) + 1 : 0),
+  }))
+  const baseline = record?.order?.acceptsSize
+    ? 0
+    : (record?.baseline ?? (last ? baselineAfter(last) : record?.backup?.bytes))
+  return { at, serial, ...(baseline !== undefined && { baseline }) }
+}
+
+/** Hands a volume to another backup server because this one is full. Returns that server, or null if all are full. */
+export async function passOver(server: BackupServer, volume: LocalVolume): Promise<Machine | null> {
+  const view = server.view()
+  const { keeper, full } = await changeRecord(server, volume, (record) => {
+    const full = { ...record.full, [view.self]: view.now }
+    const next = backupServerOf({ ...volume, record: { ...record, full } }, view)
+    return next === null || next.id in full ? { full: {} } : { full, keeper: next.id, triedAt: null }
   })
-  return { repository, snapshot, backup: { ...given, at: about.at } }
-}
-
-async function copyTo(
-  store: Store,
-  from: Repository,
-  server: BackupServer,
-  claim: string,
-  work: Work,
-): Promise<Repository> {
-  const there = await store.findOrCreate(await server.key(), claim, work)
-  const copy = (signal: AbortSignal) => server.tools.copySnapshots(from, there, [], { ...work, signal })
-  if (store.kind === 'bucket') await copy(work.signal)
-  else
-    await makingRoom(server, store, there, work, () =>
-      server.tools.withinRoom(there.address, 'backup', work.signal, copy),
-    )
-  return there
-}
-
-/** Runs a job that writes to a repository. If the disk fills up, prunes the repository so that a retry may fit. */
-async function makingRoom<T>(
-  server: BackupServer,
-  store: Store,
-  repository: Repository,
-  work: Work,
-  job: () => Promise<T>,
-): Promise<T> {
-  try {
-    // Check first, so that the app is not paused for a backup that cannot start.
-    await server.tools.requireRoom(repository.address, 0, 'backup')
-    return await job()
-  } catch (error) {
-    if (!(error instanceof NoRoom)) throw error
-    await prune(server, store, repository, work)
-    throw new VolumeError(`on ${server.own.place()}, ${error.message}`, error.hint)
-  }
-}
-
-/** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
-async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
-  try {
-    const ids = expiredSnapshots(await server.tools.listSnapshots(repository, work)).map(({ id }) => id)
-    const isTight =
-      store.kind !== 'bucket' &&
-      (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(
-        () => false,
-        () => true,
-      ))
-    await server.tools.forgetAndPrune(repository, ids, isTight, work)
-  } catch (error) {
-    work.signal.throwIfAborted()
-    server.log('warn', 'volume.not-pruned', { place: store.place(), message: errorOf(error).message })
-  }
-}
-
-/** Checks and prunes a repository once a day. A damaged repository is also checked by `muster volume save`. */
-async function maintain(
-  server: BackupServer,
-  store: Store,
-  repository: Repository,
-  copy: Copy,
-  work: Work,
-): Promise<Copy> {
-  const checkedAt = server.clock.now()
-  const isDamaged = copy.damage !== null
-  if (Math.abs(checkedAt - (copy.checkedAt ?? 0)) < DAY_MS && !(isDamaged && work.isUrgent)) return copy
-  work.report(`reading it back from ${store.place()}`)
-  try {
-    // Another random sample could miss the known damage, so read everything.
-    await server.tools.readBack(repository, isDamaged ? 100 : READ_BACK_PERCENT, work)
-  } catch (error) {
-    work.signal.throwIfAborted()
-    return { ...copy, checkedAt, damage: errorOf(error).message }
-  }
-  await prune(server, store, repository, work)
-  return { ...copy, checkedAt, damage: null }
+  wakeServers(server)
+  return view.machines.find(({ id }) => id === keeper && full?.[view.self] !== undefined) ?? null
 }

@@ -41,3 +41,9 @@ export function livingMachine({ view }: BackupServer, name: string): Machine {
   if (!machine?.alive) throw new Unanswered(name)
   return machine
 }
+
+/** Tells all servers that a record has changed. A server that misses the call sees the change in its next pass. */
+export function wakeServers({ view, call }: BackupServer): void {
+  for (const peer of view().machines.filter(({ isServer, alive }) => isServer && alive))
+    void call(peer, 'wake', null, new AbortController().signal).catch(() => undefined)
+}

@@ -2,6 +2,7 @@
  * Executes an order, in the steps of features/volumes/core/record.ts. Each write to the record checks that this server
  * still owns the order, so a server that was disconnected stops once another server has taken over.
  */
+
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { Unanswered } from '../calls.ts'
 import {
@@ -18,10 +19,18 @@ import { bindVolume, wakeClaim, withdrawVolume } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
-import { backUp, saveHere } from './back-up.ts'
+import { NoRoom } from '../room.ts'
+import { backUp, passOver, saveHere, sourceOf } from './back-up.ts'
 import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
+import { findWithin, PROBE_MS, transferMs, whileResponding, withDeadline } from './deadlines.ts'
+import { ownRepository, readableOf } from './repositories.ts'
 
 const RENEW_MS = 2_000
+const NO_SIZE = { bytes: 0 }
+const CLEAN_UP_MS = 60_000
+/** A move repeats its copy while the app runs, until a pass is this short or there were this many passes. */
+const AHEAD_MS = 10_000
+const AHEAD_PASSES_MAX = 4
 const POD_POLL_MS = 500
 /** How long pods may take to terminate. Their default grace period is 30 s. */
 const PODS_END_MS = 10 * 60_000
@@ -33,6 +42,7 @@ export class OrderRun {
   readonly #work: Work
   #order: Order
   #progress: string
+  #caveat = ''
 
   constructor(server: BackupServer, volume: LocalVolume, order: Order, signal: AbortSignal) {
     this.#server = server
@@ -53,23 +63,16 @@ export class OrderRun {
     const seen = this.#order
     this.#order = { ...seen, by: this.#server.view().self, at: this.#server.clock.now() }
     await changeRecord(this.#server, this.#volume, ({ order }) => {
-      if (order?.id !== seen.id || order.at !== seen.at || order.step !== seen.step)
+      if (order?.id !== seen.id || order.by !== seen.by || order.at !== seen.at || order.step !== seen.step)
         throw new Error('the order has changed')
       return { order: this.#order }
     })
     const ended = new AbortController()
     const renewals = this.#renewLease(ended.signal)
     try {
-      const fault =
-        job === 'undo'
-          ? INTERRUPTED
-          : job === 'carry out'
-            ? await this.#begin().then(() => null, errorOf)
-            : null
-      this.#work.signal.throwIfAborted()
-      if (fault !== null) await this.#undo(fault)
-      else if (seen.kind === 'save')
-        await this.#end(true, { message: `${this.#volume.claim} is saved`, hint: '' })
+      if (job === 'undo') return await this.#undo(seen.isCancelled ? CANCELLED : INTERRUPTED)
+      if (job === 'carry out' && !(await this.#prepare())) return
+      if (seen.kind === 'save') await this.#end(true, { message: `${this.#volume.claim} is saved`, hint: '' })
       else await this.#finish()
     } finally {
       ended.abort()
@@ -84,60 +87,111 @@ export class OrderRun {
     }
   }
 
-  /** Runs the steps that can still be undone. */
-  async #begin(): Promise<void> {
+  /** Runs the steps that can still be undone. Returns false if the order was undone, or handed to another server. */
+  async #prepare(): Promise<boolean> {
     const [server, volume, work] = [this.#server, this.#volume, this.#work]
+    try {
+      await this.#update({ step: 'prepare' })
+      await withDeadline(server, transferMs(volume), work.signal, (signal) =>
+        this.#begin({ ...work, signal }),
+      )
+      return true
+    } catch (error) {
+      work.signal.throwIfAborted()
+      const next = error instanceof NoRoom ? await passOver(server, volume) : null
+      if (next === null) await this.#undo(errorOf(error))
+      else {
+        await server.call(next, 'wake', null, work.signal)
+        await this.#update({ by: next.id, step: 'ordered' })
+      }
+      return false
+    }
+  }
+
+  async #begin(work: Work): Promise<void> {
+    const [server, volume] = [this.#server, this.#volume]
     const { kind, snapshot } = this.#order
     const { method } = volume.policy
-    await this.#update({ step: 'prepare' })
     if (kind === 'save') {
       if (method === null) throw new Error('its annotation forbids backups')
       await backUp(server, volume, method, work)
     } else if (snapshot !== null) {
-      await this.#clear(snapshot.bytes, snapshot.diskBytes)
-      await this.#fetch(await this.#localSource(snapshot))
+      await this.#clear(snapshot, work.signal)
+      await this.#fetch(await this.#localSource(snapshot, work), work)
       await this.#stopApp()
-    } else {
-      // While the app runs, most of the data goes to this server, and most that can fail does.
+    } else if (!(await this.#moveDirectly(work))) {
+      // Most of the data reaches this server while the app still runs.
       const ahead = method === null ? null : await saveHere(server, volume, method, work)
-      await this.#clear(ahead?.backup.bytes ?? 0)
+      await this.#clear(ahead?.backup ?? NO_SIZE, work.signal)
       await this.#stopApp()
-      await this.#fetch(await saveHere(server, volume, { kind: 'stopped' }, work))
+      await this.#fetch(await saveHere(server, volume, { kind: 'stopped' }, work), work)
     }
   }
 
-  async #clear(bytes: number, diskBytes = bytes): Promise<void> {
-    await this.#server.call(
-      livingMachine(this.#server, this.#order.to),
-      'clear',
-      { path: this.#volume.path, bytes, diskBytes },
-      this.#work.signal,
-    )
+  /** Moves the volume with rsync. Returns false, with the app still running, if that is not possible. */
+  async #moveDirectly({ signal, report }: Work): Promise<boolean> {
+    const { call, clock } = this.#server
+    const { path, record } = this.#volume
+    const order = this.#order.id
+    const source = await sourceOf(this.#server, this.#volume, signal)
+    const target = livingMachine(this.#server, this.#order.to)
+    const send = async (isFinal: boolean): Promise<number> => {
+      const began = clock.monotonic()
+      report(
+        isFinal
+          ? `copying the last changes to ${target.name}`
+          : `copying to ${target.name} while the app runs`,
+      )
+      const to = await call(target, 'receive', { path, order, host: target.address }, signal)
+      await call(source, 'send', { path, order, to: { ...to, host: target.address }, isFinal }, signal)
+      await call(target, 'seal', { path, order, isFinal }, signal)
+      return clock.monotonic() - began
+    }
+    await this.#clear({ bytes: record?.backup?.diskBytes ?? 0 }, signal)
+    try {
+      for (let pass = 0; pass < AHEAD_PASSES_MAX; pass++) if ((await send(false)) < AHEAD_MS) break
+    } catch (error) {
+      signal.throwIfAborted()
+      this.#caveat = `; the data could not be copied while the app ran: ${errorOf(error).message}`
+      return false
+    }
+    await this.#stopApp()
+    await send(true)
+    return true
+  }
+
+  async #clear(
+    { bytes, diskBytes = bytes }: Pick<Found, 'bytes' | 'diskBytes'>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const target = livingMachine(this.#server, this.#order.to)
+    await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 
   /** Returns a repository that this server can serve. A bucket's backup is downloaded first: agents get no S3 credentials. */
-  async #localSource({ store, place, id, at, cluster }: Found): Promise<Source> {
-    const { own, external } = this.#server
-    const key = await this.#server.key()
-    const repository = await own.findOrCreate(key, this.#volume.claim, this.#work)
-    if (store === 'server') return { repository, snapshot: id }
-    this.#work.report(`getting the backup from ${place}`)
-    const from = await external.find(({ kind }) => kind === store)?.find(key, this.#volume.claim)
-    if (!from) throw new Error(`${place} no longer has the backup`)
-    if (store === 'folder') return { repository: from, snapshot: id }
-    await this.#server.tools.withinRoom(repository.address, 'restore', this.#work.signal, (signal) =>
-      this.#server.tools.copySnapshots(from, repository, [id], { ...this.#work, signal }),
+  async #localSource({ store: kind, place, id, at, cluster }: Found, work: Work): Promise<Source> {
+    const [server, { claim }] = [this.#server, this.#volume]
+    const { own, external, tools } = server
+    const store = [own, ...external].find((one) => one.kind === kind)
+    const from = store && (await findWithin(server, store, claim, PROBE_MS, work.signal))
+    if (!store || !from) throw new Error(`${place} no longer has the backup`)
+    if (kind !== 'bucket') return { repository: from, snapshot: id }
+    work.report(`getting the backup from ${place}`)
+    const repository = await ownRepository(server, claim, work)
+    await whileResponding(server, store, claim, work.signal, (responding) =>
+      tools.withinRoom(repository.address, 'restore', responding, (signal) =>
+        tools.copySnapshots(from, repository, [id], { ...work, signal }),
+      ),
     )
-    const copy = (await this.#server.tools.listSnapshots(repository, this.#work)).find(
+    const copy = (await tools.listSnapshots(repository, work).catch(readableOf)).find(
       (one) => one.at === at && one.cluster === cluster,
     )
     if (copy === undefined) throw new Error(`${place} no longer has the backup`)
     return { repository, snapshot: copy.id }
   }
 
-  async #fetch({ repository, snapshot }: Source): Promise<void> {
+  async #fetch({ repository, snapshot }: Source, { report, signal }: Work): Promise<void> {
     const { to, id } = this.#order
-    const { report, signal } = this.#work
     const doing = `bringing the data to ${to}`
     report(doing)
     const terms = {
@@ -156,7 +210,7 @@ export class OrderRun {
     const { api, view } = this.#server
     this.#work.report('stopping the app')
     await this.#update({ step: 'stop' })
-    await withdrawVolume(api, this.#order.object)
+    await withdrawVolume(api, this.#order.object, this.#confirm)
     const began = this.#server.clock.monotonic()
     while ((await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))) > 0) {
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
@@ -171,7 +225,7 @@ export class OrderRun {
   async #finish(): Promise<void> {
     const server = this.#server
     const { claim, machine, path } = this.#volume
-    const { id, to, step, object, cluster } = this.#order
+    const { id, to, step, object, cluster, snapshot } = this.#order
     let aside: string | null = null
     if (step !== 'bind') {
       this.#work.report(`putting the data in place on ${to}`)
@@ -188,7 +242,7 @@ export class OrderRun {
     }
     this.#work.report('starting the app')
     await this.#update({ step: 'bind' })
-    await bindVolume(server.api, object, machine, to)
+    await bindVolume(server.api, object, machine, to, this.#confirm)
     // This only speeds up the binding, so errors are ignored.
     await wakeClaim(server.api, server.clock, claim).catch(() => undefined)
     const former =
@@ -199,11 +253,13 @@ export class OrderRun {
           : ''
     await this.#end(
       true,
-      { message: `${claim} is on ${to}, and its app is starting${former}`, hint: '' },
+      { message: `${claim} is on ${to}, and its app is starting${former}${this.#caveat}`, hint: '' },
       ({ left }) => ({
         cluster,
         triedAt: null,
         fault: null,
+        ...(snapshot && { baseline: snapshot.bytes }),
+        ...(cluster !== this.#volume.record?.cluster && { copies: [], copiedAt: {} }),
         left: [...new Set([...left, machine])].filter((name) => name !== to),
         ...(to === machine ? {} : { cameFrom: machine }),
         ...(to === machine && cluster === this.#volume.record?.cluster
@@ -219,8 +275,10 @@ export class OrderRun {
     if (kind !== 'save') {
       // A server that takes over from here must also undo, since the app may have run on the old data again.
       await this.#update({ step: 'stop' })
-      await bindVolume(this.#server.api, object, machine, machine)
-      await this.#clear(0).catch(() => undefined)
+      await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
+      await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>
+        this.#clear(NO_SIZE, signal),
+      ).catch(() => undefined)
     }
     const text = `the ${kind} of ${claim} failed${kind === 'save' ? '' : ', and its data is as before'}: ${message}`
     // No operator follows an automatic recovery, so its error goes into the status.
@@ -244,6 +302,8 @@ export class OrderRun {
     this.#server.log(ok ? 'info' : 'warn', 'volume.order-ended', { message: result.message })
   }
 
+  readonly #confirm = (): Promise<void> => this.#update({})
+
   #update(fields: Partial<Order>): Promise<void> {
     return this.#change((_, order) => ({
       order: { ...order, ...fields, at: this.#server.clock.now(), progress: this.#progress },
@@ -265,4 +325,5 @@ interface Source {
   readonly snapshot: string
 }
 
+const CANCELLED: Reason = { message: 'it was cancelled by an operator', hint: 'see `muster volume list`' }
 const INTERRUPTED: Reason = { message: 'it was interrupted', hint: 'run the command again' }

@@ -1,7 +1,7 @@
 /** Plans a save, restore or move, and stores it as an order for the server that has the backups. */
+
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { Unanswered } from '../calls.ts'
 import { backupServerOf, homeFor } from '../core/jobs.ts'
 import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
 import { HOW } from '../core/policy.ts'
@@ -14,72 +14,20 @@ import {
   machineCalled,
   type Order,
 } from '../core/record.ts'
-import { chooseSnapshot } from '../core/snapshots.ts'
-import { errorOf, VolumeError } from '../errors.ts'
+import { alternativesTo, chooseSnapshot } from '../core/snapshots.ts'
+import { VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { type BackupServer, livingMachine } from './backup-server.ts'
+import { type BackupServer, livingMachine, wakeServers } from './backup-server.ts'
+import { findBackups } from './find-backups.ts'
 
-/** The deadline for listing one repository. restic itself retries an unreachable bucket for 15 minutes. */
-const LIST_MS = 60_000
-
-const merged = (all: readonly FoundBackups[]): FoundBackups => ({
-  backups: all.flatMap(({ backups }) => backups),
-  silent: all.flatMap(({ silent }) => silent),
-})
-const unavailable = (name: string, error: unknown): FoundBackups => ({
-  backups: [],
-  silent: [{ name, why: errorOf(error).message }],
-})
-
-/** Lists a claim's backups in the stores of this server. */
-export async function backupsHere(
-  server: BackupServer,
-  claim: string,
-  ended: AbortSignal,
-): Promise<FoundBackups> {
-  const key = await server.key()
-  const signal = AbortSignal.any([ended, AbortSignal.timeout(LIST_MS)])
-  const lists = [server.own, ...server.external].map(async (store): Promise<FoundBackups> => {
-    try {
-      const repository = await store.find(key, claim)
-      const all =
-        repository === null ? [] : await server.tools.listSnapshots(repository, { signal, isUrgent: true })
-      const where = { server: server.view().self, store: store.kind, place: store.place() }
-      return { backups: all.map((one) => ({ ...one, ...where })), silent: [] }
-    } catch (error) {
-      return unavailable(store.place(), error)
-    }
-  })
-  return merged(await Promise.all(lists))
-}
-
-/** Lists a claim's backups on all servers, since each may have its own folder. Copies on the servers' disks come first. */
-export async function findBackups(
-  server: BackupServer,
-  claim: string,
-  signal: AbortSignal,
-): Promise<FoundBackups> {
-  const servers = server.view().machines.filter(({ isServer }) => isServer)
-  const lists = servers.map((peer) =>
-    peer.alive
-      ? server
-          .call(peer, 'backups', { claim }, signal)
-          .catch((error: unknown) => unavailable(peer.name, error))
-      : unavailable(peer.name, new Unanswered(peer.name)),
-  )
-  const { backups, silent } = merged(await Promise.all(lists))
-  return {
-    backups: backups.toSorted((a, b) => Number(b.store === 'server') - Number(a.store === 'server')),
-    silent: [...new Map(silent.map((one) => [one.name, one])).values()],
-  }
-}
-
+/** @param isAutomatic no operator reads the warnings, so a doubtful choice of backup is refused */
 export async function placeOrder(
   server: BackupServer,
   request: VolumeRequest,
   signal: AbortSignal,
+  isAutomatic = false,
 ): Promise<Planned> {
   const { kind, claim } = request
   const { volumes, unsaved } = await readInventory(server.api)
@@ -94,12 +42,13 @@ export async function placeOrder(
       : new VolumeError(`muster does not save ${claim}: ${other.why}`, 'use the tools of its storage')
   }
   const view = server.view()
-  requireIdle(claim, volume.record?.order ?? null, view)
+  if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
+  requireIdle(request, volume.record?.order ?? null, view)
   if (kind !== 'restore') requireData(kind, volume, view)
   const to = kind === 'save' ? volume.machine : await targetOf(server, request, volume, volumes)
   const { backup, warnings } =
     kind === 'restore'
-      ? await backupFor(server, request, volume, signal)
+      ? await backupFor(server, request, volume, signal, isAutomatic)
       : { backup: null, warnings: [] as string[] }
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
   const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
@@ -118,7 +67,7 @@ export async function placeOrder(
     )
   if (machineCalled(view, volume.machine)?.alive === false)
     warnings.push(
-      `if ${volume.machine} is only cut off, the app goes on there with the old data until it is back`,
+      `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
     )
 
   const planned = {
@@ -131,7 +80,7 @@ export async function placeOrder(
   }
   if (request.dryRun) return planned
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
-  // An older release would leave the order lying, and this call says so at once.
+  // A server executes only orders that were announced to it. The call also fails early if its release is too old.
   for (const peer of view.machines.filter(({ id }) => id === by))
     await server.call(peer, 'wake', null, signal)
   const order: Order = {
@@ -145,29 +94,65 @@ export async function placeOrder(
     snapshot: backup,
     object: volume.object,
     progress: 'beginning',
+    acceptsSize: request.acceptsSize,
   }
   await changeRecord(server, volume, (record) => {
     // An earlier attempt stored the order, but its response was lost.
     if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
-    requireIdle(claim, record.order, view)
-    // Another order may have begun and ended while this one was planned.
-    if (record.outcome?.id !== volume.record?.outcome?.id)
+    requireIdle(request, record.order, view)
+    // Another order may have moved the volume while this one was planned.
+    const { outcome, order: replaced } = volume.record ?? {}
+    if (
+      record.outcome?.id !== outcome?.id &&
+      !(replaced?.kind === 'save' && record.outcome?.id === replaced.id)
+    )
       throw new VolumeError(`${claim} has just changed`, 'try again')
-    return { order }
+    return record.order ? { order, outcome: cancelled(record.order.id, `a ${kind} of ${claim}`) } : { order }
   })
-  server.log('info', 'volume.ordered', { claim, kind, to })
-  // Other servers may have a job to abort. If this call fails, they see the order in their next pass.
-  for (const peer of view.machines.filter(({ isServer, alive }) => isServer && alive))
-    void server.call(peer, 'wake', null, AbortSignal.timeout(LIST_MS)).catch(() => undefined)
+  server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
+  wakeServers(server)
   return planned
 }
 
-/** A swap waits for its machine without end, so a restore on another may take its place. */
-function requireIdle(claim: string, order: Order | null, view: ClusterView): void {
-  if (order === null || (order.step === 'swap' && !isAlive(view, order.to))) return
+const cancelled = (id: string, by: string) => ({
+  id,
+  ok: false,
+  message: `it was cancelled by ${by}`,
+  hint: 'see `muster volume list`',
+})
+
+/** Revokes the lease of the volume's order, which any server then undoes. A new outcome aborts a scheduled backup. */
+async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
+  const planned = {
+    id: randomUUID(),
+    from: volume.machine,
+    to: volume.machine,
+    backup: null,
+    pods: [],
+    warnings: [],
+  }
+  if (dryRun) return planned
+  const record = await changeRecord(server, volume, ({ order }) => {
+    if (order === null) return { outcome: cancelled(planned.id, 'an operator'), triedAt: server.clock.now() }
+    if (order.step !== 'swap' && order.step !== 'bind')
+      return { order: { ...order, by: '', isCancelled: true } }
+    throw new VolumeError(
+      `it is too late to cancel the ${order.kind} of ${volume.claim}: ${order.progress}`,
+      `wait for it; if ${order.to} is lost, run \`muster volume restore ${volume.claim}\``,
+    )
+  })
+  wakeServers(server)
+  return { ...planned, id: record.order?.id ?? planned.id }
+}
+
+/** A restore replaces a save. It also replaces a swap on a dead machine, which would otherwise wait forever. */
+function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
+  if (order === null) return
+  if (kind === 'restore' && (order.kind === 'save' || (order.step === 'swap' && !isAlive(view, order.to))))
+    return
   throw new VolumeError(
     `a ${order.kind} of ${claim} is under way: ${order.progress}`,
-    '`muster volume list` shows when it has ended',
+    `wait for it, or run \`muster volume cancel ${claim}\``,
   )
 }
 
@@ -220,23 +205,33 @@ async function targetOf(
 async function backupFor(
   server: BackupServer,
   request: VolumeRequest,
-  { claim, machine, record }: LocalVolume,
+  { claim, record }: LocalVolume,
   signal: AbortSignal,
+  isAutomatic: boolean,
 ) {
-  const { backups, silent } = await findBackups(server, claim, signal)
-  const cluster = record?.cluster ?? server.view().cluster
-  const backup = chooseSnapshot(backups, request, cluster)
-  const warnings = silent
-    .filter(({ name }) => name !== machine)
-    .map(({ name, why }) => `the backups on ${name} are not known: ${why}`)
+  const { cluster, now } = server.view()
+  const choose = ({ backups }: FoundBackups, live = request.live) =>
+    chooseSnapshot(backups, { at: request.at, live }, record?.cluster ?? cluster, now)
+  // If a server has exactly the requested backup, the restore does not wait for the bucket.
+  const local = request.at === null ? null : await findBackups(server, claim, signal, true)
+  const found =
+    local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
+  const { backups, silent } = found
+  const backup = choose(found)
+  const warnings = silent.map(({ name, why }) => `the backups on ${name} are not known: ${why}`)
   if (backup === null)
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
-      backups.length > 0
-        ? `see \`muster volume list ${claim}\``
+      backups.length + silent.length > 0
+        ? `see \`muster volume list ${claim}\`, and make any missing store available`
         : 'check that the servers have the folder or bucket in their configuration; to begin without data, delete the claim',
     )
-  if (chooseSnapshot(backups, { ...request, live: true }, cluster) !== backup)
-    warnings.push('there is a newer live copy, which --live takes')
-  return { backup, warnings }
+  const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
+  if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
+    throw new VolumeError(
+      `muster cannot tell which backup is the right one: ${[...doubts, ...warnings].join('; ')}`,
+      `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
+    )
+  if (choose(found, true) !== backup) warnings.push('there is a newer live copy, which --live takes')
+  return { backup, warnings: [...warnings, ...doubts, ...notes] }
 }

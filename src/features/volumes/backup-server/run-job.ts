@@ -1,10 +1,12 @@
 /** Runs the job that features/volumes/core/jobs.ts has chosen. */
+
 import type { Job } from '../core/jobs.ts'
 import { isAlive, type LocalVolume, machineCalled } from '../core/record.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { backUp } from './back-up.ts'
+import { NoRoom } from '../room.ts'
+import { backUp, copyOffSite, passOver } from './back-up.ts'
 import { type BackupServer, livingMachine } from './backup-server.ts'
 import { OrderRun } from './execute-order.ts'
 import { placeOrder } from './place-order.ts'
@@ -16,11 +18,15 @@ export async function runJob(
   signal: AbortSignal,
 ): Promise<void> {
   const { policy, record } = volume
+  const work = { signal, isUrgent: false, report: () => undefined }
   switch (job) {
     case 'back up':
-      if (policy.method !== null)
-        await backUp(server, volume, policy.method, { signal, isUrgent: false, report: () => undefined })
-      return
+      if (policy.method === null) return
+      return await backUp(server, volume, policy.method, work).catch(async (error: unknown) => {
+        if (!(error instanceof NoRoom) || (await passOver(server, volume)) === null) throw error
+      })
+    case 'copy':
+      return await copyOffSite(server, volume, record?.copies ?? [], work)
     case 'retire':
       return await retire(server, volume, signal)
     case 'recover':
@@ -60,6 +66,8 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
     await changeRecord(server, volume, () => ({
       cluster: view.cluster,
       since: view.now,
+      copies: [],
+      copiedAt: {},
       triedAt: null,
       fault: null,
     }))
@@ -73,5 +81,10 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
       `muster waits until ${awaited.name} is ready for pods`,
       `\`muster volume restore ${claim}\` does not wait`,
     )
-  await placeOrder(server, { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false }, signal)
+  await placeOrder(
+    server,
+    { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false },
+    signal,
+    true,
+  )
 }

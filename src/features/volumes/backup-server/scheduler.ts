@@ -11,7 +11,7 @@ export const IDLE_MS = 30_000
 /** The time between passes while an app waits for its volume. */
 export const BUSY_MS = 3_000
 /** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
-const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, recover: 1 }
+const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, copy: 2, recover: 1 }
 /** Limits concurrent automatic restores, each of which runs restic on two machines. */
 const RECOVERIES_MAX = 4
 
@@ -21,18 +21,33 @@ export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
   wake(): void
 }
 
+const renewalOf = ({ record }: LocalVolume): string =>
+  `${record?.order?.id} ${record?.order?.by} ${record?.order?.at}`
+
 export class Scheduler {
-  /** The volumes as they were last read from Kubernetes. */
-  volumes: readonly LocalVolume[] = []
+  /** The volumes as they were last read from Kubernetes, or null if they are unknown. */
+  volumes: readonly LocalVolume[] | null = null
   readonly #options: SchedulerOptions
   /** The running jobs by claim. A repository has one job at a time. */
-  readonly #running = new Map<string, { readonly job: Job; readonly ending: AbortController }>()
+  readonly #running = new Map<string, { job: Job; volume: LocalVolume; ending: AbortController }>()
+  /** The monotonic time at which each current lease renewal was first seen. */
+  #renewals = new Map<string, number>()
+  readonly #jobEndedAt = new Map<string, number>()
+  #announcedAt = Number.NEGATIVE_INFINITY
 
   constructor(options: SchedulerOptions) {
     this.#options = options
   }
 
+  /** Handles a server's announcement that it is placing an order. */
+  expectOrder(): void {
+    this.#announcedAt = this.#options.clock.monotonic()
+    this.#options.wake()
+  }
+
   abortJobs(why: string): void {
+    this.volumes = null
+    this.#announcedAt = Number.NEGATIVE_INFINITY
     for (const { ending } of this.#running.values()) ending.abort(new Error(why))
   }
 
@@ -43,12 +58,21 @@ export class Scheduler {
     if (woken.aborted) return 0
     const view = server.view()
     this.volumes = volumes
+    const now = server.clock.monotonic()
+    this.#renewals = new Map(volumes.map(renewalOf).map((key) => [key, this.#renewals.get(key) ?? now]))
     const orders = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
-      const job = running === undefined ? nextJob(volume, view) : null
-      if (running?.job === 'back up' && volume.record?.order)
-        running.ending.abort(new Error('an order goes first'))
+      const isSuperseded =
+        volume.record?.order || volume.record?.outcome?.id !== running?.volume.record?.outcome?.id
+      if (isSuperseded && (running?.job === 'back up' || running?.job === 'copy'))
+        running.ending.abort(new Error('an order takes precedence'))
+      if (running !== undefined) continue
+      const job = nextJob(volume, view, {
+        sinceRenewal: now - (this.#renewals.get(renewalOf(volume)) ?? now),
+        sinceAnnouncement: now - this.#announcedAt,
+        sinceJob: now - (this.#jobEndedAt.get(volume.claim) ?? Number.NEGATIVE_INFINITY),
+      })
       if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
     }
     if (orders > 0 || volumes.some((volume) => awaitsRecovery(volume, view))) return BUSY_MS
@@ -59,13 +83,14 @@ export class Scheduler {
   }
 
   #start(job: Job, volume: LocalVolume): void {
-    const { withServer, wake, log } = this.#options
+    const { withServer, wake, log, clock } = this.#options
     if ([...this.#running.values()].filter((other) => other.job === job).length === AT_ONCE[job]) return
     const { claim } = volume
     const ending = new AbortController()
-    this.#running.set(claim, { job, ending })
+    this.#running.set(claim, { job, volume, ending })
     const end = (wakes: boolean): void => {
       this.#running.delete(claim)
+      this.#jobEndedAt.set(claim, clock.monotonic())
       if (wakes) wake()
     }
     withServer((server) => runJob(server, job, volume, ending.signal)).then(

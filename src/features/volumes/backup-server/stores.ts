@@ -21,7 +21,12 @@ export interface Store {
   place(): string
   /** Null if the claim has no repository here. @throws if the store cannot be reached */
   find(key: string, claim: string): Promise<Repository | null>
-  findOrCreate(key: string, claim: string, pace: Pace): Promise<Repository>
+  /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
+  findOrCreate(key: string, claim: string, pace: Pace, like?: Repository): Promise<Repository>
+}
+
+export class MissingFolder extends VolumeError {
+  override readonly name = 'MissingFolder'
 }
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
@@ -35,26 +40,30 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
   })
+  let checking: Promise<unknown> | null = null
   const find: Store['find'] = async (key, claim) => {
-    // This call must be asynchronous, because a network share may hang.
-    if ((await stat(root).catch(() => null)) === null)
-      throw new VolumeError(`${root} does not exist`, 'make that folder, or mount its disk')
+    // Callers share one request: on a hanging network share, each request would block one of Node's few I/O threads.
+    checking ??= stat(root).catch(() => null)
+    const found = await checking
+    checking = null
+    if (found === null)
+      throw new MissingFolder(`${root} does not exist`, 'make that folder, or mount its disk')
     return existsSync(at(key, claim).address) ? at(key, claim) : null
   }
   return {
     kind,
     place,
     find,
-    async findOrCreate(key, claim, pace) {
+    async findOrCreate(key, claim, pace, like) {
       const repository = at(key, claim)
       if ((await find(key, claim)) !== null) return repository
       await requireRestic(pace)
-      await requireRoom(root, 0, 'backup')
+      await requireRoom(root, 0, 'restore')
       // restic cannot use or re-create a half-initialised repository, so create it under a name that no claim can have.
       const part = `${repository.address}_`
       await removeTree(part)
       await makeDirectoryDurably(part)
-      await createRepository({ ...repository, address: part }, pace)
+      await createRepository({ ...repository, address: part }, pace, like)
       await rename(part, repository.address)
       await syncDirectory(dirname(part))
       return repository
@@ -90,9 +99,16 @@ export function bucketStore(options: S3Options): Store {
     kind: 'bucket',
     place: () => destination.name,
     find: (key, claim) => look(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
-    async findOrCreate(key, claim, pace) {
+    async findOrCreate(key, claim, pace, like) {
       const { repository, isThere } = await look(key, claim)
-      if (!isThere) await createRepository(repository, pace)
+      if (isThere) return repository
+      // An interrupted `restic init` leaves a key without a config, which makes every later attempt fail.
+      const path = pathOf(key, claim)
+      const contents = await Promise.all(
+        ['index', 'snapshots'].map((part) => destination.locate(`${path}/${part}/`)),
+      )
+      if (contents.every(({ isThere }) => !isThere)) await destination.removeBelow(`${path}/keys/`)
+      await createRepository(repository, pace, like)
       return repository
     },
   }

@@ -5,54 +5,86 @@ import {
   isAlive,
   type LocalVolume,
   type Machine,
+  machineCalled,
   type Order,
+  placesOf,
 } from './record.ts'
+import { preferring } from './snapshots.ts'
 
-export type Job = 'back up' | 'retire' | 'recover' | 'carry out' | 'finish' | 'undo'
+export type Job = 'back up' | 'copy' | 'retire' | 'recover' | 'carry out' | 'finish' | 'undo'
 
-/** A server that works on an order says so every few seconds. */
-const ORDER_SILENCE_MS = 120_000
+/** Durations that this server has measured on its own monotonic clock. */
+export interface Elapsed {
+  /** The time for which the volume's order has not changed. */
+  readonly sinceRenewal: number
+  /** The time since a server last announced a new order. */
+  readonly sinceAnnouncement: number
+  /** The time since this server's last job for the volume ended. */
+  readonly sinceJob: number
+}
+
+/** An order's owner renews its lease every few seconds. Other servers take over after this long without a renewal. */
+const LEASE_MS = 120_000
+const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_MS = 5 * 60_000
 /** The delay before a failed recovery is retried. It is short, because the app is down. */
 const RECOVERY_RETRY_MS = 15_000
 
 /** Returns the job that this server should start, given that it runs no job for the volume yet. */
-export function nextJob(volume: LocalVolume, view: ClusterView): Job | null {
+export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed): Job | null {
   const { record, machine, policy } = volume
-  if (record?.order) return jobOfOrder(record.order, view)
+  if (record?.order) return jobOfOrder(record.order, view, elapsed)
   // A timestamp from a clock that ran ahead must not postpone a job.
   const restedMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
   if (awaitsRecovery(volume, view)) return view.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
-  if (backupServerOf(volume, view)?.id !== view.self) return null
-  if (view.everyMs && policy.method !== null && isAlive(view, machine)) {
+  const isResponsible = backupServerOf(volume, view)?.id === view.self
+  const places = placesOf(record)
+  const source = machineCalled(view, places[0] ?? '')
+  const needsCopy = policy.method !== null && view.external.some((place) => !places.includes(place))
+  if (isResponsible && view.everyMs && policy.method !== null && isAlive(view, machine)) {
     const isKept = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
-    const restMs = isKept && record?.fault === null ? view.everyMs : Math.min(view.everyMs, RETRY_MS)
-    if (restedMs >= restMs) return 'back up'
+    const isSettled = isKept && record?.fault === null && (!needsCopy || source?.alive)
+    if (restedMs >= (isSettled ? view.everyMs : Math.min(view.everyMs, RETRY_MS))) return 'back up'
   }
-  return record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
+  if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_MS) return 'copy'
+  return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
-function jobOfOrder({ by, at, step }: Order, { self, machines, now }: ClusterView): Job | null {
-  const isFresh = Math.abs(now - at) < ORDER_SILENCE_MS
-  if (by !== self && isFresh && machines.some(({ id, alive }) => id === by && alive)) return null
+function jobOfOrder(order: Order, view: ClusterView, elapsed: Elapsed): Job | null {
+  const { by, step } = order
+  const isLeased =
+    elapsed.sinceRenewal < LEASE_MS && view.machines.some(({ id, alive }) => id === by && alive)
+  if (by !== view.self && isLeased) return null
   if (step === 'swap' || step === 'bind') return 'finish'
-  // An old order may have come back with a backup of the datastore, and nobody wants it now.
-  return step === 'ordered' && by === self && isFresh ? 'carry out' : 'undo'
+  // An order that nobody announced may have come back with a datastore backup, and is no longer wanted.
+  return step === 'ordered' && by === view.self && elapsed.sinceAnnouncement < LEASE_MS ? 'carry out' : 'undo'
 }
 
 /**
- * The server that gets the next backup: the one that has the last, or else the next by name after the volume's
- * machine, which spreads the backups as the volumes are spread. A tainted server comes after the others, and
- * that machine itself is the last resort.
+ * Chooses the server for a volume's next backup. It avoids, in this order, full servers, the volume's own machine and
+ * tainted servers. It then keeps the current backup server, or takes the next name after the volume's machine.
  */
-export function backupServerOf({ machine, record }: LocalVolume, { machines }: ClusterView): Machine | null {
-  const servers = machines.filter(({ isServer, alive, isReady }) => isServer && alive && isReady)
-  const elsewhere = servers.filter(({ name }) => name !== machine)
-  const open = elsewhere.filter(({ isTainted }) => !isTainted)
-  const others = open.length > 0 ? open : elsewhere
-  const usual = others.find(({ id }) => id === record?.keeper)
-  return usual ?? others.find(({ name }) => name > machine) ?? others[0] ?? servers[0] ?? null
+export function backupServerOf(
+  { machine, record }: LocalVolume,
+  { machines, self, now }: ClusterView,
+): Machine | null {
+  const hasRoom = ({ id }: Machine): boolean => {
+    const fullAt = record?.full?.[id]
+    // A full server eventually tries again, because a server of an older release may never take over.
+    return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
+  }
+  const preferences: ((server: Machine) => boolean)[] = [
+    hasRoom,
+    ({ name }) => name !== machine,
+    ({ isTainted }) => !isTainted,
+    ({ id }) => id === record?.keeper,
+    ({ name }) => name > machine,
+  ]
+  const servers: readonly Machine[] = machines.filter(
+    ({ isServer, alive, isReady }) => isServer && alive && isReady,
+  )
+  return preferences.reduce((rest, test) => preferring(rest, test), servers)[0] ?? null
 }
 
 /**

@@ -1,13 +1,17 @@
 /** Defines the requests and responses of `muster volume`. Only add fields. Times are Unix milliseconds. */
+
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { problemsOf } from './problems.ts'
+import { offSiteOf, otherServerOf } from './protection.ts'
 import {
+  awaitsRecovery,
   type ClusterView,
   claimSchema,
   isAlive,
   type LocalVolume,
   outcomeSchema,
+  placesOf,
   reasonSchema,
   recordSchema,
 } from './record.ts'
@@ -23,6 +27,10 @@ const listedSchema = z.object({
   backup: recordSchema.shape.backup,
   /** The server, folder and bucket that have the newest backup. */
   places: z.array(z.string()),
+  /** The server that has the newest backup, or null if no machine other than the volume's own has it. */
+  otherServer: z.string().nullish(),
+  /** The newest sound backup in a folder or bucket that also has the volume's app, or null. */
+  offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
   outcome: outcomeSchema.nullable(),
@@ -35,15 +43,20 @@ export type NamedWhy = Inferred<typeof namedWhySchema>
 export const listingSchema = z.object({ volumes: z.array(listedSchema), unsaved: z.array(namedWhySchema) })
 export type Listing = Inferred<typeof listingSchema>
 
-export const backupsSchema = z.object({ backups: z.array(foundSchema), silent: z.array(namedWhySchema) })
+export const backupsSchema = z.object({
+  backups: z.array(foundSchema),
+  /** The stores that could not be listed in full. `isMissing` marks a folder that does not exist. */
+  silent: z.array(namedWhySchema.extend({ isMissing: z.boolean().optional() })),
+})
 export type FoundBackups = Inferred<typeof backupsSchema>
 
 export const requestSchema = z.strictObject({
-  kind: z.enum(['save', 'restore', 'move']),
+  kind: z.enum(['save', 'restore', 'move', 'cancel']),
   claim: claimSchema,
   to: z.string().max(253).nullable().default(null),
   at: z.number().nullable().default(null),
   live: z.boolean().default(false),
+  acceptsSize: z.boolean().optional(),
   /** Returns the plan without placing an order. */
   dryRun: z.boolean().default(false),
 })
@@ -70,7 +83,9 @@ export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
     path,
     isScheduled: policy.method !== null && Boolean(view.everyMs),
     backup: record?.backup ?? null,
-    places: record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? [],
+    places: awaitsRecovery(volume, view) ? [] : placesOf(record),
+    otherServer: otherServerOf(volume, view),
+    offSite: offSiteOf(volume, view),
     problems: problemsOf(volume, view).map(({ message, hint }) => ({ message, hint })),
     order: record?.order ? { id: record.order.id, progress: record.order.progress } : null,
     outcome: record?.outcome ?? null,

@@ -1,6 +1,8 @@
 /** Derives the status problems of volume backups. None is an error, because the cluster itself still works. */
+
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { COMMAND, DUMP_FILE, HOW, PAUSE } from './policy.ts'
+import { offSiteOf } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -30,10 +32,12 @@ const UNSCHEDULED: HostProblem = {
   hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
 }
 
-export function isLate({ record, policy }: LocalVolume, { everyMs, now }: ClusterView): boolean {
-  if (record === null || policy.method === null || !everyMs) return false
-  return now - (record.backup?.at ?? record.since) > everyMs + GRACE_MS
-}
+/** A time in the future also counts, so that a wrong clock cannot hide missing backups. */
+const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
+  Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + GRACE_MS
+
+export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
+  record !== null && policy.method !== null && isOverdue(record.backup?.at ?? record.since, view)
 
 export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
@@ -83,12 +87,29 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `${claim} got only a live copy, from which a database may not start: ${backup.misfit}`,
       `make room on its disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`; or give it a ${COMMAND}, or ${HOW}=live if it has only plain files (docs/volumes.md)`,
     )
+  if (backup?.isShrunk)
+    warn(
+      `volume.shrunk.${claim}`,
+      `${claim} is almost empty compared with its earlier backups, so a restore defaults to one of those`,
+      `if data was lost, run \`muster volume restore ${claim}\`; otherwise run \`muster volume save ${claim} --accept-size\``,
+    )
+  const withApp = view.placesWithApp(volume)
+  if (
+    withApp !== null &&
+    !isLate(volume, view) &&
+    isOverdue(offSiteOf(volume, view)?.at ?? record.since, view)
+  )
+    warn(
+      `volume.not-off-site.${claim}`,
+      `${claim} has no recent off-site backup: ${withApp.length > 0 ? 'its last sound copy in the folder or bucket is overdue' : 'no datastore backup in the folder or bucket contains its app'}`,
+      'fix the other backup problems that `muster status` shows on the servers; muster then catches up automatically',
+    )
   const lacking = copies.find((copy) => copy.fault !== null)
   if (lacking?.fault)
     warn(
       `volume.not-copied.${claim}`,
       `${lacking.place} lacks the newest backup of ${claim}: ${lacking.fault.message}`,
-      `${lacking.fault.hint}; the next backup brings what is missing`,
+      `${lacking.fault.hint}; muster then copies it automatically`,
     )
   const damaged = copies.find(({ damage }) => damage !== null)
   if (damaged !== undefined)

@@ -32,6 +32,9 @@ const orderSchema = z.object({
   /** The original PersistentVolume. It is deleted from `stop` until `bind`, so that no pod can start. */
   object: wholeObjectSchema,
   progress: z.string(),
+  /** For a save: the operator confirms that the volume has shrunk on purpose. */
+  acceptsSize: z.boolean().optional(),
+  isCancelled: z.boolean().optional(),
 })
 export type Order = Inferred<typeof orderSchema>
 
@@ -72,8 +75,16 @@ export const recordSchema = z.object({
   left: z.array(z.string()).default([]),
   /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
-  backup: savedSchema.extend({ at: z.number() }).nullable().default(null),
+  /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
+  full: z.record(z.string(), z.number()).optional(),
+  backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
+  /** The last serial that was given to a snapshot, and the baseline for the next one (see snapshots.ts). */
+  serial: z.number().optional(),
+  baseline: z.number().optional(),
+  /** The state of the newest backup in each store. The backup server comes first. */
   copies: z.array(copySchema).default([]),
+  /** The time of the last sound backup that reached the folder and the bucket, by place. */
+  copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
@@ -98,6 +109,8 @@ export interface LocalVolume {
 export interface Machine {
   readonly id: string
   readonly name: string
+  /** The mesh address. */
+  readonly address: string
   readonly isServer: boolean
   readonly alive: boolean
   /** Kubernetes is running on the machine. */
@@ -115,6 +128,10 @@ export interface ClusterView {
   /** The setting `volume_backups`. 0 means never, and null that the cluster is older than the setting. */
   readonly everyMs: number | null
   readonly now: number
+  /** The names of this server's folder and bucket. */
+  readonly external: readonly string[]
+  /** Returns the places with a datastore backup that contains the volume's app, or null if that is not tracked. */
+  placesWithApp(volume: LocalVolume): readonly string[] | null
 }
 
 export const machineCalled = ({ machines }: ClusterView, name: string): Machine | null =>
@@ -124,3 +141,7 @@ export const isAlive = (view: ClusterView, name: string): boolean => machineCall
 
 export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView): boolean =>
   record !== null && record.cluster !== cluster
+
+/** Returns the places that have the newest backup. */
+export const placesOf = (record: VolumeRecord | null): string[] =>
+  record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []

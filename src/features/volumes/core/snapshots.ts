@@ -20,6 +20,10 @@ export const snapshotSchema = z.object({
   /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),
   cluster: z.string().max(128),
+  /** A logical clock that orders the claim's backups: at least `at`, and above all earlier serials. Absent in 0.3.0. */
+  serial: z.coerce.number().optional(),
+  /** The size of the last sound backup before this one, or 0 if any size is accepted. Absent in 0.3.0. */
+  baseline: z.coerce.number().optional(),
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
 
@@ -39,49 +43,120 @@ export interface SnapshotQuery {
   readonly live: boolean
 }
 
+/** The size of an empty directory on ext4. */
+const EMPTY_BYTES = 4_096
+/** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
+const SKEW_MS = 5 * 60_000
+
+/** Whether a volume has become empty, or has lost 90 % of at least 1 MB. */
+export const hasShrunk = ({ bytes, baseline = 0 }: Pick<Snapshot, 'bytes' | 'baseline'>): boolean =>
+  bytes <= EMPTY_BYTES ? baseline > EMPTY_BYTES : baseline >= 1e6 && bytes < baseline / 10
+
+export const serialOf = ({ serial, at }: Snapshot): number => serial ?? at
+export const newestFirst = <T extends Snapshot>(all: readonly T[]): T[] =>
+  all.toSorted((a, b) => serialOf(b) - serialOf(a))
+
+/** Returns the items that pass the test, or all items if none does. */
+export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): readonly T[] =>
+  all.some(test) ? all.filter(test) : all
+
 /**
- * @param found of equal ones the first is taken
- * @param cluster its backups come first: a cluster on which somebody practises a restore writes to the same bucket
+ * Chooses the backup to restore (rule 19). Of several copies of that backup, it returns the first.
+ * @param cluster has priority, because a cluster in a recovery drill writes to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
-  query: SnapshotQuery,
+  { at, live }: SnapshotQuery,
   cluster: string,
+  now: number,
 ): T | null {
-  const early = found.filter(({ at }) => at <= (query.at ?? at)).toSorted((a, b) => b.at - a.at)
-  const sound = preferring(early, ({ kind }) => query.live || kind !== 'unfit')
-  return preferring(sound, (one) => one.cluster === cluster)[0] ?? null
+  const all = newestFirst(found)
+  const candidates: readonly T[] =
+    at === null ? all : all.filter((one) => one.at <= at).sort((a, b) => b.at - a.at)
+  const isMisdated = (one: T): boolean => one.serial === undefined && one.at > now + SKEW_MS
+  const preferences = [
+    (one: T) => one.at === at || !hasShrunk(one),
+    (one: T) => live || one.kind !== 'unfit',
+    (one: T) => one.cluster === cluster,
+    (one: T) => one.at === at || !isMisdated(one),
+  ]
+  return preferences.reduce((rest, test) => preferring(rest, test), candidates)[0] ?? null
 }
 
-const preferring = <T>(all: readonly T[], test: (one: T) => boolean): readonly T[] =>
-  all.some(test) ? all.filter(test) : all
+/** Names the backups that an operator may want instead of the default. `doubts` also stop an automatic restore. */
+export function alternativesTo(
+  chosen: Snapshot,
+  found: readonly Snapshot[],
+): { doubts: string[]; notes: string[] } {
+  const others = newestFirst(found).filter(
+    ({ at, kind }) => at !== chosen.at && (kind !== 'unfit' || kind === chosen.kind),
+  )
+  const mention = (what: string, test: (one: Snapshot) => boolean): string[] => {
+    const at = others.find(test)?.at
+    return at === undefined
+      ? []
+      : [`there is ${what}, which --at ${new Date(at).toISOString().slice(0, 19)}Z restores`]
+  }
+  const isLater = (one: Snapshot): boolean => serialOf(one) > serialOf(chosen)
+  const isOurs = (one: Snapshot): boolean => one.cluster === chosen.cluster
+  const isLarger = ({ bytes }: Snapshot): boolean => hasShrunk({ bytes: chosen.bytes, baseline: bytes })
+  return {
+    doubts: [
+      ...mention(
+        'a newer backup that is almost empty',
+        (one) => isOurs(one) && isLater(one) && hasShrunk(one),
+      ),
+      ...mention('a backup dated in the future', (one) => isOurs(one) && isLater(one) && !hasShrunk(one)),
+      ...mention('a much larger backup', (one) => chosen.baseline === undefined && isLarger(one)),
+    ],
+    notes: [
+      ...mention(
+        'a backup of an earlier claim of this name',
+        (one) => !isLater(one) && one.volume !== chosen.volume,
+      ),
+      ...mention(
+        'a backup with a later date from a wrong clock',
+        (one) => !isLater(one) && one.at > chosen.at,
+      ),
+      ...mention('a newer backup by another cluster', (one) => isLater(one) && !isOurs(one)),
+    ],
+  }
+}
 
 const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
-const KEPT_MS = 56 * DAY_MS
+const WEEK_MS = 7 * DAY_MS
+const WEEKS = 8
 /** The retention policy as [period, count]: the newest backup is kept for each of the last `count` periods with a backup. */
 const PERIODS = [
   [1, 5],
   [HOUR_MS, 24],
   [DAY_MS, 7],
-  [7 * DAY_MS, 8],
+  [WEEK_MS, WEEKS],
 ] as const
 
 /**
- * Each line of backups is thinned out by itself, so unfit copies displace no sound one, and a claim that was made
- * again, empty, none of the old one. A line goes as a whole once the newest sound backup is eight weeks ahead of it.
+ * Returns the backups to prune (rule 20). Each series has its own retention, so that unfit or shrunk backups, or those of
+ * a recreated claim, displace no others. A whole series expires once there are sound backups from eight later weeks:
+ * counting weeks, not subtracting dates, makes one wrong date harmless.
  */
 export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
-  const newestFirst = all.toSorted((a, b) => b.at - a.at)
-  const soundAt = newestFirst.find(({ kind }) => kind !== 'unfit')?.at ?? 0
-  const lines = Map.groupBy(newestFirst, ({ cluster, volume, kind }) => `${cluster} ${volume} ${kind}`)
-  return [...lines.values()].flatMap((line) => {
-    if (line.every(({ at }) => soundAt - at > KEPT_MS)) return line
+  const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)
+  const sound = all.filter((one) => one.kind !== 'unfit' && !hasShrunk(one))
+  const weeksAfter = (old: Snapshot): number =>
+    new Set(sound.filter((one) => serialOf(one) > serialOf(old) && weekOf(one) > weekOf(old)).map(weekOf))
+      .size
+  const groups = Map.groupBy(
+    newestFirst(all),
+    (one) => `${one.cluster} ${one.volume} ${one.kind} ${hasShrunk(one)}`,
+  )
+  return [...groups.values()].flatMap((series) => {
+    if (series.every((one) => weeksAfter(one) >= WEEKS)) return series
     const kept = PERIODS.flatMap(([ms, count]) =>
-      [...Map.groupBy(line, ({ at }) => Math.floor(at / ms)).values()]
+      [...Map.groupBy(series, ({ at }) => Math.floor(at / ms)).values()]
         .slice(0, count)
         .map(([newest]) => newest),
     )
-    return line.filter((one) => !kept.includes(one))
+    return series.filter((one) => !kept.includes(one))
   })
 }

@@ -23,27 +23,40 @@ const objectSchema = z.object({
 const pathOf = (object: unknown): string =>
   `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
-export async function withdrawVolume(api: Requests, object: unknown): Promise<void> {
+/** Throws if this server no longer owns the order. Called between a read and a conditional write, it fences that write. */
+type Confirm = () => Promise<void>
+
+export async function withdrawVolume(api: Requests, object: unknown, confirm: Confirm): Promise<void> {
   const path = pathOf(object)
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     const now = await readObject(api, path, objectSchema)
     if (now === null) return
+    await confirm()
     try {
       // Set Retain first, or the provisioner might delete the data.
       if (now.spec.persistentVolumeReclaimPolicy !== 'Retain')
         await patchObject(api, path, now, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
       else if (now.metadata.deletionTimestamp)
         await patchObject(api, path, now, { metadata: { finalizers: null } })
-      else await api.request('DELETE', path)
+      else
+        await api.request('DELETE', path, {
+          preconditions: { resourceVersion: now.metadata.resourceVersion },
+        })
     } catch (error) {
       if (!hasStatus(error, 409)) throw error
     }
   }
-  throw new Error('Kubernetes does not let go of the PersistentVolume')
+  throw new Error('Kubernetes does not delete the PersistentVolume')
 }
 
 /** Re-creates `object`, which was on the machine `from`, on `to`. It is idempotent, and repairs an interrupted deletion. */
-export async function bindVolume(api: Requests, object: unknown, from: string, to: string): Promise<void> {
+export async function bindVolume(
+  api: Requests,
+  object: unknown,
+  from: string,
+  to: string,
+  confirm: Confirm,
+): Promise<void> {
   const {
     metadata: { name, labels, annotations },
     spec,
@@ -54,9 +67,14 @@ export async function bindVolume(api: Requests, object: unknown, from: string, t
     const isWhole =
       !present.metadata.deletionTimestamp &&
       present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
-    if (isWhole && persistentVolumeSchema.parse(now).machine === to) return
-    await withdrawVolume(api, object)
+    if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
+      // Changing the resource version makes any delayed write by the order's former owner fail.
+      const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
+      return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
+    }
+    await withdrawVolume(api, object, confirm)
   }
+  await confirm()
   const nodeAffinity = JSON.parse(JSON.stringify(spec.nodeAffinity), (_, value) =>
     value === from ? to : value,
   )

@@ -17,7 +17,7 @@ import {
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { type ClusterView, type LocalVolume, recordSchema, type VolumeRecord } from '../core/record.ts'
 
-const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
+export const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
 const LABEL = 'muster.dev/volume'
 const SECRET = 'muster-volume-backups'
 const TRIES_MAX = 9
@@ -69,6 +69,17 @@ export async function changeRecord(
     }
   }
 }
+
+/** Identifies the job that may write to a record. Every order, takeover and completed backup changes it. */
+const fenceOf = (record: VolumeRecord | null): string =>
+  record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.backup?.at}`
+
+/** Like `changeRecord`, but throws if another job has superseded the one that read `volume` (rule 21). */
+export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
+  changeRecord(server, volume, (record) => {
+    if (fenceOf(record) !== fenceOf(volume.record)) throw new Error('another job has superseded this backup')
+    return change(record)
+  })
 
 /** Deletes a volume's record if its PersistentVolume is gone and no order is in progress. */
 export async function dropRecord(api: Requests, volume: string): Promise<void> {

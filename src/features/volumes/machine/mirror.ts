@@ -20,7 +20,7 @@ import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
 /** A newer ctime is not trusted, because timestamps are coarse and are set when a write begins. */
-const SETTLED_MS = 3_000
+export const SETTLED_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
 /** A patched file gets an mtime this far in the future, so that `cp --update` skips it. */
 const AHEAD_MS = 86_400_000

@@ -9,6 +9,7 @@
  *     .muster/DIR/mirror/      see mirror.ts
  *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the order's ID once synced
  */
+
 import { existsSync } from 'node:fs'
 import { readdir, realpath, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -30,6 +31,7 @@ import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
 import { thawNoted } from './pause.ts'
 import { ASIDE_SUFFIX, SetAsideCopies } from './set-aside.ts'
+import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
 /** A mirror that no backup has used for this long is deleted. */
@@ -45,6 +47,7 @@ export class VolumeMachine {
   readonly #directory: string
   readonly #cgroups: string
   readonly #clock: Clock
+  readonly #transfers: Transfers
   readonly #pauseNote: string
   /** This file lists the paths of the volumes that have a mirror, one per line. */
   readonly #mirrorsFile: string
@@ -55,6 +58,7 @@ export class VolumeMachine {
 
   constructor(directory: string, cgroups: string, clock: Clock) {
     this.#clock = clock
+    this.#transfers = new Transfers(cgroups, clock)
     this.#directory = directory
     this.#cgroups = cgroups
     this.#pauseNote = join(directory, 'paused')
@@ -69,7 +73,21 @@ export class VolumeMachine {
       return !existsSync(path) ? 'missing' : existsSync(beside(path, 'known')) ? 'known' : 'unknown'
     }),
     save: this.#queued((request, signal) => this.#save(request, signal)),
-    clear: this.#queued(clear),
+    clear: this.#queued(async (request, signal) => {
+      await this.#transfers.stopReceiving(beside(request.path, 'incoming'))
+      return await clear(request, signal)
+    }),
+    receive: this.#queued((request, signal) =>
+      this.#transfers.receive(beside(request.path, 'incoming'), request, signal),
+    ),
+    send: this.#queued(async (request, signal) => {
+      await requireDisks(request.path, beside(request.path, 'mounts'))
+      if (request.isFinal) await this.#requireUnused(request.path)
+      return await this.#transfers.send(request, signal)
+    }),
+    seal: this.#queued((request, signal) =>
+      this.#transfers.seal(beside(request.path, 'incoming'), request, signal),
+    ),
     fetch: this.#queued(fetchBeside),
     swap: this.#queued((request) => this.#swap(request)),
     retire: this.#queued(async ({ path }) => {

@@ -37,15 +37,14 @@ export function possibleBuckets(address: string): BucketAddress[] {
   const aws = AWS.exec(hostname)?.groups
   if (aws?.bucket !== undefined) return [at(aws.host ?? '', aws.bucket, parts, true)]
   const [bucket, ...below] = parts
-  if (bucket === undefined) return []
-  const byPath = at(hostname, bucket, below, false)
-  if (aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))) return [byPath]
   const [first = '', ...domain] = hostname.split('.')
-  return [
-    byPath,
-    ...(LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []),
-    ...(LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []),
-  ]
+  const isPathOnly = aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
+  const inHost =
+    !isPathOnly && LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []
+  // Providers' bucket URLs are BUCKET.REGION.DOMAIN. A shorter host name without a path is probably just an endpoint.
+  if (bucket === undefined) return domain.length > 2 ? inHost : []
+  const byPath = at(hostname, bucket, below, false)
+  return [byPath, ...(!isPathOnly && LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []), ...inHost]
 }
 
 export const regionIn = (address: string): string | null =>

@@ -36,3 +36,10 @@ it('other addresses mean what they always did, and else what only the provider c
   expect(readings('http://[::1]:9000/backups')).toEqual(['path http://[::1]:9000 backups '])
   expect(readings('https://s3.example.org/')).toEqual([])
 })
+
+it('a bucket’s own host name needs no prefix, but a bare endpoint names no bucket', () => {
+  expect(readings('https://shop.fsn1.example.org')).toEqual(['host https://fsn1.example.org shop '])
+  expect(
+    ['fsn1.example.org', 's3.west.example.org', '192.0.2.1'].flatMap((host) => readings(`https://${host}`)),
+  ).toEqual([])
+})

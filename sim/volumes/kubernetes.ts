@@ -1,0 +1,57 @@
+/** A minimal Kubernetes API server: resource versions, merge patches, preconditions and the volume finalizer. */
+import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
+
+export interface StoredObject {
+  readonly metadata: Readonly<Record<string, unknown>> & { readonly name: string }
+  readonly spec?: Readonly<Record<string, unknown>>
+  readonly data?: Readonly<Record<string, string>>
+}
+/** Objects by `plural/name`. Namespaces are ignored. Objects are immutable, so a copy of the map is a backup. */
+export type Objects = Map<string, StoredObject>
+
+const isMap = (value: unknown): value is Record<string, unknown> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+function merged(target: unknown, patch: unknown): unknown {
+  if (!isMap(patch) || !isMap(target)) return patch
+  const changed = Object.entries(patch).map(([key, value]) => [key, merged(target[key], value)])
+  return { ...target, ...Object.fromEntries(changed) }
+}
+
+const refusal = (status: number) =>
+  new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', `status ${status}`, status)
+
+export class FakeKubernetes {
+  objects: Objects = new Map()
+  #version = 0
+
+  put(plural: string, object: StoredObject): StoredObject {
+    const stored = { ...object, metadata: { ...object.metadata, resourceVersion: String(++this.#version) } }
+    this.objects.set(`${plural}/${object.metadata.name}`, stored)
+    return stored
+  }
+
+  handle(method: string, url: string, body: unknown): object {
+    const [, plural = '', name] = /v1(?:\/namespaces\/[^/]+)?\/(\w+)(?:\/([^?]+))?/.exec(url) ?? []
+    const request = (body ?? {}) as StoredObject & { preconditions?: StoredObject['metadata'] }
+    if (method === 'GET' && name === undefined)
+      return {
+        items: [...this.objects].flatMap(([key, object]) => (key.startsWith(`${plural}/`) ? object : [])),
+      }
+    const key = `${plural}/${name ?? request.metadata.name}`
+    const current = this.objects.get(key)
+    if (method === 'POST') {
+      if (current !== undefined) throw refusal(409)
+      return this.put(plural, request)
+    }
+    if (current === undefined) throw refusal(404)
+    if (method === 'GET') return current
+    const expected = (request.preconditions ?? request.metadata)?.resourceVersion
+    if (expected && expected !== current.metadata.resourceVersion) throw refusal(409)
+    const patch = method === 'DELETE' ? { metadata: { deletionTimestamp: 'now' } } : request
+    const next = this.put(plural, merged(current, patch) as StoredObject)
+    const isProtected = plural === 'persistentvolumes' && next.metadata.finalizers !== null
+    if (next.metadata.deletionTimestamp && !isProtected) this.objects.delete(key)
+    return next
+  }
+}

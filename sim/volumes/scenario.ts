@@ -1,0 +1,279 @@
+/** Runs one seed: faults and commands, then usually a calm period, then the loss of all machines. Checks rules 18 to 21. */
+import { errorText } from '../../src/core/base/error-text.ts'
+import { placeOrder } from '../../src/features/volumes/backup-server/place-order.ts'
+import {
+  listed,
+  type Planned,
+  requestSchema,
+  type VolumeRequest,
+} from '../../src/features/volumes/core/listing.ts'
+import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
+import { randomFrom } from '../random.ts'
+import { SimulatedServer } from './server.ts'
+import {
+  BUCKET,
+  CLAIM,
+  EMPTY_BYTES,
+  FULL_BYTES,
+  Host,
+  isNewer,
+  isSound,
+  MINUTE,
+  type StoredSnapshot,
+  World,
+} from './world.ts'
+
+export const FAULTS = [
+  'crash',
+  'freeze',
+  'partition',
+  'skew',
+  'jump',
+  'full',
+  'bucket',
+  'wipe',
+  'reinstall',
+  'old-release',
+] as const
+export type Fault = (typeof FAULTS)[number]
+
+/** The record fields that 0.3.0 keeps when it rewrites a record. */
+const OLD_FIELDS =
+  'volume claim cluster since cameFrom left keeper backup copies triedAt fault order outcome'.split(' ')
+const STORM_MS = 10 * MINUTE
+const { signal } = new AbortController()
+
+export class Scenario {
+  readonly world: World
+  readonly faults: readonly Fault[]
+  /** What has happened. A campaign in which an event never happens proves nothing about it. */
+  readonly events = new Set<string>()
+  readonly #servers = new Map<Host, SimulatedServer>()
+  readonly #orders = new Map<string, { readonly kind: string; readonly at: number }>()
+  /** The backup that the status last reported as off site with its app. */
+  #promised: StoredSnapshot | undefined
+
+  constructor(seed: number, faults?: readonly Fault[]) {
+    this.world = new World(randomFrom(seed, 'volumes'))
+    this.faults = faults ?? FAULTS.filter(() => this.world.random.perMille(300))
+  }
+
+  /** Returns the first violation of a rule, or null. */
+  async run(): Promise<string | null> {
+    const { world } = this
+    const { random } = world
+    world.everyMs = random.pick([2, 60]) * MINUTE
+    world.hasRsync = random.perMille(700)
+    this.#form('abcd')
+    world.install(random.pick(world.hosts), FULL_BYTES)
+    world.every(1_000, () => world.runApp())
+    world.every(2_000, () => this.#checkOrders())
+    world.every(5_000, () => this.#checkStatus())
+    for (const fault of [...this.faults, ...this.faults])
+      world.after(random.below(STORM_MS), () => this.#strike(fault, random.pick(world.hosts)))
+    world.atCriticalStep = (host, isUpload) => {
+      const fault = isUpload ? 'bucket' : random.pick(['crash', 'freeze', 'partition'] as const)
+      if (this.#has(fault) && world.now < STORM_MS && random.perMille(400)) this.#strike(fault, host)
+    }
+    for (const kind of ['save', 'save', 'save', 'restore', 'restore', 'move', 'move', 'cancel'] as const)
+      world.after(random.below(STORM_MS), () => void this.#command(kind, false))
+    for (let at = MINUTE; at < STORM_MS; at += MINUTE)
+      world.after(at, () => void this.#command('restore', true))
+    await world.run(STORM_MS)
+    if (random.perMille(700)) await this.#calm()
+    await this.#disaster()
+    return world.violation
+  }
+
+  #has(...faults: Fault[]): boolean {
+    return faults.some((fault) => this.faults.includes(fault))
+  }
+
+  /** Whether all machines run and reach each other throughout the run. */
+  get #isStable(): boolean {
+    return !this.#has('crash', 'freeze', 'partition')
+  }
+
+  #form(names: string): void {
+    this.world.hosts = [...names].map((name, i) => new Host(name, i < 3))
+    for (const host of this.world.hosts) this.#boot(host)
+  }
+
+  #boot(host: Host): void {
+    if (!this.world.hosts.includes(host)) return
+    host.isUp = true
+    if (host.isServer) this.#servers.set(host, new SimulatedServer(this.world, host, this.#servers))
+  }
+
+  #crash(host: Host): void {
+    host.isUp = false
+    host.boot += 1
+    this.#servers.delete(host)
+  }
+
+  #strike(fault: Fault, host: Host): void {
+    const { world } = this
+    const { random, record } = world
+    const ms = Math.min(random.pick([5_000, MINUTE, 3 * MINUTE, 8 * MINUTE]), STORM_MS - world.now)
+    const during = (set: (isOn: boolean) => unknown): void => {
+      set(true)
+      world.after(ms, () => set(false))
+    }
+    const backupServer = world.host(record?.keeper) ?? host
+    const [other, offset] = [random.pick(world.hosts), random.pick([-365, 365, 365]) * 1_440 * MINUTE]
+    const faults: Record<Fault, () => unknown> = {
+      crash: () => host.isUp && during((isOn) => (isOn ? this.#crash(host) : this.#boot(host))),
+      freeze: () => Object.assign(host, { frozenUntil: world.now + ms }),
+      partition: () => other !== host && during((isOn) => host.cutFrom[isOn ? 'add' : 'delete'](other)),
+      skew: () => Object.assign(host, { clockOffset: random.pick([-130_000, 130_000]) }),
+      jump: () => during((isOn) => Object.assign(backupServer, { clockOffset: isOn ? offset : 0 })),
+      full: () => during((isFull) => Object.assign(backupServer, { isFull })),
+      bucket: () => during((isOn) => Object.assign(world, { isBucketUp: !isOn })),
+      wipe: () =>
+        world.podHost?.directories.set(world.path, { writtenAt: world.lastWrite, bytes: EMPTY_BYTES }),
+      reinstall: () => !record?.order && world.install(host, random.pick([EMPTY_BYTES, FULL_BYTES])),
+      'old-release': () =>
+        record &&
+        world.kubernetes.put('configmaps', {
+          metadata: { name: recordName(world.volume) },
+          data: {
+            record: JSON.stringify(
+              Object.fromEntries(Object.entries(record).filter(([key]) => OLD_FIELDS.includes(key))),
+            ),
+          },
+        }),
+    }
+    world.log(`FAULT ${fault} for ${ms} ms (machine ${host.name}, backup server ${backupServer.name})`)
+    faults[fault]()
+  }
+
+  async #command(kind: VolumeRequest['kind'], dryRun: boolean): Promise<void> {
+    const { world } = this
+    if (this.#servers.size === 0) return
+    const { server } = world.random.pick([...this.#servers.values()])
+    const existing = [...world.repositories.values()].flat()
+    try {
+      const planned = await placeOrder(server, requestSchema.parse({ kind, claim: CLAIM, dryRun }), signal)
+      if (kind === 'cancel') this.#orders.delete(planned.id)
+      else if (!dryRun) this.#orders.set(planned.id, { kind, at: world.now })
+      if (kind === 'restore') this.#checkChoice(planned, existing)
+    } catch (error) {
+      const text = errorText(error)
+      world.log(`${kind} is refused: ${text}`)
+      world.require(21, kind !== 'restore' || !text.startsWith('a save'), 'a save blocks a restore')
+    }
+  }
+
+  #checkChoice({ backup, warnings }: Planned, existing: readonly StoredSnapshot[]): void {
+    const chosen = this.world.snapshots.find(({ id }) => id === backup?.id)
+    const isBest = !existing.some(
+      (one) => chosen && isSound(one) && (isNewer(one, chosen) || !isSound(chosen)),
+    )
+    // A warning is enough only if a server could not know better.
+    const isExcused = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
+    this.world.require(
+      19,
+      isBest || isExcused,
+      `a restore passes over the newest sound backup, and takes that of ${chosen?.storedAt} ms`,
+    )
+  }
+
+  #checkOrders(): void {
+    const { world } = this
+    const { order, outcome } = world.record ?? {}
+    world.require(20, order || world.boundTo || world.cluster !== 'first', 'the PersistentVolume is lost')
+    const ended = this.#orders.get(outcome?.id ?? '')
+    if (ended) this.events.add(`${ended.kind} ${outcome?.ok ? 'succeeded' : 'failed'}`)
+    if (!this.#isStable || world.cluster !== 'first') return
+    const failure = ended && !outcome?.ok ? (outcome?.message ?? '') : ''
+    world.require(21, !failure.includes('interrupted'), 'the order of a healthy server is taken over')
+    world.require(
+      21,
+      ended?.kind !== 'save' || !failure.includes('full'),
+      'a save fails although a server has room',
+    )
+    world.require(
+      21,
+      world.now - (this.#orders.get(order?.id ?? '')?.at ?? world.now) < 3 * MINUTE,
+      'an order hangs',
+    )
+  }
+
+  /** Returns the time of the backup that each server reports as off site with its app. */
+  #reported(): (number | undefined)[] {
+    return [...this.#servers.values()].map(({ server, scheduler }) => {
+      const volume = scheduler.volumes?.find(({ name }) => name === this.world.volume)
+      return volume && listed(volume, server.view()).offSite?.at
+    })
+  }
+
+  #checkStatus(): void {
+    const { world } = this
+    if (world.isBucketUp) for (const backup of world.datastoreBackups) backup.isInBucket = true
+    for (const at of this.#reported().filter((at) => at !== undefined)) {
+      const reported = world.snapshots.find((one) => one.at === at)
+      // Pruning may already have replaced the reported backup with a newer one.
+      this.#promised = world.repositories
+        .get(BUCKET)
+        ?.find((one) => reported && (one.at === at || (isSound(one) && isNewer(one, reported))))
+      const app = world.datastoreBackups
+        .findLast(({ isInBucket }) => isInBucket)
+        ?.objects.get('deployments/till')
+      world.require(18, this.#promised, 'the bucket lacks a backup that is reported as off site')
+      world.require(
+        18,
+        app?.metadata.uid === world.volume,
+        'the bucket lacks the app of a volume that is reported as off site',
+      )
+    }
+  }
+
+  async #calm(): Promise<void> {
+    const { world } = this
+    await world.run(MINUTE)
+    const newest = world.snapshots.findLast(({ at }) => at === world.record?.backup?.at)
+    await world.run(7 * MINUTE)
+    world.require(
+      21,
+      !world.record?.order && world.podHost,
+      'the app is still down after the faults have ended',
+    )
+    if (!world.snapshots.every(isSound)) return
+    const isCurrent = this.#promised && !(newest && isNewer(newest, this.#promised))
+    world.require(
+      18,
+      isCurrent && !this.#reported().includes(undefined),
+      'the off-site copy does not catch up',
+    )
+  }
+
+  async #disaster(): Promise<void> {
+    const { world } = this
+    const promised = this.#promised
+    if (promised?.volume !== world.volume || world.violation !== null) return
+    world.log('DISASTER')
+    for (const host of world.hosts) {
+      this.#crash(host)
+      world.repositories.delete(host.name)
+    }
+    world.kubernetes.objects = new Map(
+      world.datastoreBackups.findLast(({ isInBucket }) => isInBucket)?.objects,
+    )
+    Object.assign(world, { cluster: 'second', isBucketUp: true, atCriticalStep: () => undefined })
+    world.datastoreBackups.length = 0
+    this.#form('wxyz')
+    let restored: StoredSnapshot | undefined
+    for (let seconds = 0; seconds < 180 && world.podHost === undefined; seconds++) {
+      await world.run(1_000)
+      restored = world.snapshots.find(({ id }) => id === world.record?.order?.snapshot?.id) ?? restored
+      // The automatic recovery leaves a doubtful choice to the operator.
+      if (seconds === 60 && !world.snapshots.every(isSound)) void this.#command('restore', false)
+    }
+    world.require(
+      18,
+      world.podHost && restored && !isNewer(promised, restored),
+      'the reported backup does not come back after a disaster',
+    )
+    this.events.add('recovered')
+  }
+}

@@ -1,0 +1,328 @@
+/** Runs the real scheduler and jobs of one server, with fakes for restic, peer calls and the volumes' machines. */
+import { AppBackups } from '../../src/features/volumes/backup-server/app-backups.ts'
+import type { BackupServer } from '../../src/features/volumes/backup-server/backup-server.ts'
+import { backupsHere } from '../../src/features/volumes/backup-server/find-backups.ts'
+import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
+import type { Store } from '../../src/features/volumes/backup-server/stores.ts'
+import { type Call, type CallHandlers, Unanswered } from '../../src/features/volumes/calls.ts'
+import type { ClusterView } from '../../src/features/volumes/core/record.ts'
+import { NoRoom } from '../../src/features/volumes/room.ts'
+import type { Clock } from '../../src/host/base/clock.ts'
+import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
+import { BUCKET, type Data, type Host, isSound, type StoredSnapshot, type World } from './world.ts'
+
+const EPOCH = Date.UTC(2026, 11, 20)
+const NODE = {
+  isServer: false,
+  version: null,
+  resourceVersion: null,
+  isCordoned: false,
+  finalizers: [],
+  labels: {},
+  annotations: {},
+  addresses: [],
+  taints: [],
+}
+
+export class SimulatedServer {
+  readonly server: BackupServer
+  readonly scheduler: Scheduler
+  readonly #apps: AppBackups
+  readonly #world: World
+  readonly #host: Host
+  readonly #peers: ReadonlyMap<Host, SimulatedServer>
+  readonly #clock: Clock
+  #woken = new AbortController()
+  #uploaded: Omit<StoredSnapshot, 'id' | 'storedAt'> | null = null
+  #isServing = false
+
+  constructor(world: World, host: Host, peers: ReadonlyMap<Host, SimulatedServer>) {
+    this.#world = world
+    this.#host = host
+    this.#peers = peers
+    this.#clock = clockOf(world, host)
+    this.server = {
+      clock: this.#clock,
+      api: {
+        request: (method, path, body) => this.#request(method, path, body),
+        nodes: async () => world.hosts.map(({ name, isUp }) => ({ ...NODE, name, ready: isUp })),
+      },
+      call: this.#call,
+      own: this.#store('server', host.name),
+      external: [this.#store('bucket', BUCKET)],
+      tools: this.#tools(),
+      log: (_, event, fields) => world.log(`${host.name} ${event} ${JSON.stringify(fields)}`),
+      view: () => this.#view(),
+      host: () => host.name,
+      key: async () => 'key',
+      exec: () => Promise.reject(new Error('the simulated app has no dump command')),
+    }
+    this.scheduler = new Scheduler({
+      ...this.server,
+      withServer: (use) => use(this.server),
+      wake: () => this.#woken.abort(),
+    })
+    this.#apps = new AppBackups({
+      settings: () => ({}),
+      destinations: () => [BUCKET],
+      async afterAppChange() {
+        const id = String(world.datastoreBackups.length)
+        world.datastoreBackups.push({
+          id,
+          objects: new Map(world.kubernetes.objects),
+          isInBucket: world.isBucketUp,
+        })
+        return { id }
+      },
+      list: async () => ({
+        backups: world.datastoreBackups.map(({ id, isInBucket }) => ({
+          id,
+          places: isInBucket ? [{ name: BUCKET, verifiedAt: 0 }] : [],
+        })),
+      }),
+    })
+    void this.#scheduleJobs()
+    void this.#backUpApps()
+  }
+
+  async #scheduleJobs(): Promise<void> {
+    for (;;) {
+      this.#woken = new AbortController()
+      const restMs = await this.scheduler.pass(this.server, this.#woken.signal).catch(() => IDLE_MS)
+      await this.#clock.sleep(restMs, this.#woken.signal).catch(() => undefined)
+    }
+  }
+
+  async #backUpApps(): Promise<void> {
+    for (;;) {
+      await this.#clock.sleep(IDLE_MS)
+      const { volumes } = this.scheduler
+      if (volumes !== null)
+        await this.#apps.pass(this.server, volumes).catch((error: unknown) => this.#world.log(String(error)))
+    }
+  }
+
+  #view(): ClusterView {
+    const { hosts, cluster, everyMs } = this.#world
+    const machines = hosts.map((host) => {
+      const { name, isServer } = host
+      return {
+        id: name,
+        name,
+        address: name,
+        isServer,
+        isReady: true,
+        alive: this.#world.reaches(this.#host, host),
+      }
+    })
+    const self = this.#host.name
+    const isLeader = machines.find(({ alive }) => alive)?.id === self
+    return {
+      cluster,
+      self,
+      isLeader,
+      machines,
+      everyMs,
+      now: this.#clock.now(),
+      external: [BUCKET],
+      placesWithApp: this.#apps.placesWithApp,
+    }
+  }
+
+  async #request(method: string, path: string, body: unknown): Promise<string> {
+    const world = this.#world
+    const changesVolume = method !== 'GET' && path.includes('/persistentvolumes')
+    if (changesVolume) world.atCriticalStep(this.#host)
+    await this.#clock.sleep(world.random.between(1, 40))
+    const answer = JSON.stringify(world.kubernetes.handle(method, path, body))
+    if (changesVolume) world.log(`${this.#host.name} ${method} ${path}`)
+    if (changesVolume && method === 'DELETE')
+      world.require(20, answer.includes('"Retain"'), 'the provisioner deletes the data of a withdrawn volume')
+    if (method !== 'GET' && this.#host.cutFrom.size > 0 && world.random.perMille(100))
+      throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', 'the response was lost', null)
+    return answer
+  }
+
+  readonly #call: Call = async (to, name, asked, signal) => {
+    const host = this.#world.host(to.name)
+    const travel = async (): Promise<Host> => {
+      await this.#clock.sleep(this.#world.random.between(1, 200), signal)
+      if (host === undefined || !this.#world.reaches(this.#host, host)) throw new Unanswered(to.name)
+      return host
+    }
+    if (name === 'swap') this.#world.atCriticalStep(this.#host)
+    const answer = await this.#handlers(await travel())[name](asked, signal)
+    await travel()
+    return answer
+  }
+
+  #handlers(host: Host): CallHandlers {
+    const world = this.#world
+    const read = (path: string, isStopped: boolean): Data => {
+      const data = host.directories.get(path)
+      if (data === undefined || (isStopped && world.podHost === host))
+        throw new Error('it is missing or in use')
+      return data
+    }
+    const receive = (target: Host | undefined, key: string, data: Data | null | undefined): null => {
+      if (!data || !target?.isUp || target.isFull) throw new Error('the data cannot be stored')
+      target.incoming.set(key, data)
+      return null
+    }
+    return {
+      look: async ({ path }) => (host.directories.has(path) ? 'known' : 'missing'),
+      save: async ({ path, method, about }, signal) => {
+        const [startedAt, data] = [world.now, read(path, method.kind === 'stopped')]
+        await this.#transfer(signal)
+        const saved = { kind: 'consistent', bytes: data.bytes } as const
+        this.#uploaded = { ...about, ...saved, data, startedAt }
+        return { ...saved, pausedMs: 0, misfit: null }
+      },
+      async clear() {
+        host.incoming.clear()
+        return null
+      },
+      fetch: async ({ repository, snapshot, order }, signal) => {
+        await this.#transfer(signal)
+        return receive(
+          host,
+          order,
+          world.repositories.get(repository.address)?.find(({ id }) => id === snapshot)?.data,
+        )
+      },
+      async receive() {
+        if (!world.hasRsync) throw new Error('rsync is not installed')
+        return { port: 1, secret: '' }
+      },
+      send: async ({ path, order, to, isFinal }, signal) => {
+        const data = read(path, isFinal)
+        await this.#transfer(signal)
+        return receive(world.host(to.host), `${order}.part`, data)
+      },
+      seal: async ({ order, isFinal }) =>
+        isFinal ? receive(host, order, host.incoming.get(`${order}.part`)) : null,
+      async swap({ path, order }) {
+        const data = host.incoming.get(order)
+        if (data === null) return null
+        if (data === undefined || world.podHost === host) throw new Error('it is missing or in use')
+        if (world.record?.order?.kind === 'restore') world.restored.add(data)
+        host.directories.set(path, data)
+        host.incoming.set(order, null)
+        return null
+      },
+      async retire({ path }) {
+        if (world.podHost === host) throw new Error('it is in use')
+        host.directories.delete(path)
+        return null
+      },
+      backups: async (asked, signal) => {
+        const peer = this.#peers.get(host)
+        const silence = this.#clock.sleep(45_000).then(() => Promise.reject(new Unanswered(host.name)))
+        return await (peer === undefined
+          ? silence
+          : Promise.race([silence, backupsHere(peer.server, asked, signal)]))
+      },
+      wake: async () => {
+        this.#peers.get(host)?.scheduler.expectOrder()
+        return null
+      },
+    }
+  }
+
+  /** Takes the time of a transfer. Like restic, it waits for an unreachable bucket without failing. */
+  async #transfer(signal: AbortSignal, ...addresses: string[]): Promise<void> {
+    do await this.#clock.sleep(this.#world.random.between(1_000, 12_000), signal)
+    while (addresses.includes(BUCKET) && !this.#world.isBucketUp)
+  }
+
+  #store(kind: Store['kind'], address: string): Store {
+    const { repositories } = this.#world
+    const repository = { address, password: '' }
+    const find = async () => {
+      if (kind === 'server' || this.#world.isBucketUp) return repositories.has(address) ? repository : null
+      await this.#clock.sleep(33_000)
+      throw new Error('no answer')
+    }
+    return {
+      kind,
+      place: () => address,
+      find,
+      async findOrCreate() {
+        if ((await find()) === null) repositories.set(address, [])
+        return repository
+      },
+    }
+  }
+
+  #tools(): BackupServer['tools'] {
+    const world = this.#world
+    const snapshotsIn = (address: string): StoredSnapshot[] => world.repositories.get(address) ?? []
+    const requireRoom = async (): Promise<void> => {
+      if (this.#host.isFull) throw new NoRoom('the disk is full', 'make room')
+    }
+    return {
+      requireRoom,
+      withinRoom: (_directory, _purpose, signal, job) => requireRoom().then(() => job(signal)),
+      listSnapshots: async ({ address }) => [...snapshotsIn(address)],
+      readBack: ({ address }, _, { signal }) => this.#transfer(signal, address).then(() => ''),
+      copySnapshots: async (from, to, ids, { signal }) => {
+        const wanted = snapshotsIn(from.address).filter(({ id }) => ids.length === 0 || ids.includes(id))
+        world.atCriticalStep(this.#host, true)
+        await this.#transfer(signal, from.address, to.address)
+        world.repositories.set(to.address, [...new Set([...snapshotsIn(to.address), ...wanted])])
+        return ''
+      },
+      async forgetAndPrune({ address }, ids) {
+        const kept = snapshotsIn(address).filter(({ id }) => !ids.includes(id))
+        // No run lasts for the eight weeks after which a deleted volume's backups expire.
+        for (const { volume, storedAt } of snapshotsIn(address).filter(isSound))
+          world.require(
+            20,
+            kept.some((one) => one.volume === volume && isSound(one) && one.storedAt >= storedAt),
+            `pruning deletes the newest sound backup of ${volume} on ${address}`,
+          )
+        world.repositories.set(address, kept)
+      },
+      lend: async (repository, { signal, mayAppend }, job) => {
+        world.require(21, !this.#isServing, 'two jobs use one repository')
+        this.#isServing = true
+        try {
+          const given = await job(repository, signal)
+          if (!mayAppend || this.#uploaded === null) return { given, snapshot: null }
+          await requireRoom()
+          const stored = {
+            ...this.#uploaded,
+            id: String(world.snapshots.length).padStart(64, '0'),
+            storedAt: world.now,
+          }
+          world.snapshots.push(stored)
+          snapshotsIn(repository.address).push(stored)
+          return { given, snapshot: stored.id }
+        } finally {
+          this.#isServing = false
+        }
+      },
+    }
+  }
+}
+
+/** A machine's clock in virtual time. Its timers wait while the machine is frozen, and die with it. */
+function clockOf(world: World, host: Host): Clock {
+  const [boot, bootedAt] = [host.boot, world.now]
+  const deliver = (settle: () => void): void => {
+    if (host.frozenUntil > world.now) world.after(host.frozenUntil - world.now, () => deliver(settle))
+    else if (host.boot === boot) settle()
+  }
+  return {
+    now: () => EPOCH + world.now + host.clockOffset,
+    monotonic: () => world.now - bootedAt,
+    sleep(ms, signal) {
+      const { promise, resolve, reject } = Promise.withResolvers<void>()
+      const abort = (): void => deliver(() => reject(signal?.reason))
+      if (signal?.aborted) abort()
+      signal?.addEventListener('abort', abort)
+      world.after(ms, () => deliver(resolve))
+      return promise.finally(() => signal?.removeEventListener('abort', abort))
+    },
+  }
+}

@@ -1,0 +1,175 @@
+/** The simulated surroundings of volume jobs: virtual time, machines, the bucket, and one app that keeps writing. */
+import { setImmediate } from 'node:timers/promises'
+import { recordSchema, type VolumeRecord } from '../../src/features/volumes/core/record.ts'
+import type { Snapshot } from '../../src/features/volumes/core/snapshots.ts'
+import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
+import { createQueue } from '../queue.ts'
+import type { Random } from '../random.ts'
+import { FakeKubernetes, type Objects } from './kubernetes.ts'
+
+export const CLAIM = 'shop/till'
+export const BUCKET = 'bucket'
+export const MINUTE = 60_000
+export const FULL_BYTES = 50e6
+export const EMPTY_BYTES = 4_096
+
+/** The contents of a directory. `writtenAt` is the virtual time of the app's last write. */
+export interface Data {
+  readonly writtenAt: number
+  readonly bytes: number
+}
+
+/** A snapshot with the facts that only the oracles know. */
+export interface StoredSnapshot extends Snapshot {
+  readonly data: Data
+  readonly startedAt: number
+  readonly storedAt: number
+}
+
+export class Host {
+  readonly name: string
+  readonly isServer: boolean
+  isUp = true
+  /** Counts crashes. Timers of an earlier boot never fire. */
+  boot = 0
+  frozenUntil = 0
+  clockOffset = 0
+  isFull = false
+  readonly cutFrom = new Set<Host>()
+  readonly directories = new Map<string, Data>()
+  /** Data that waits for a swap, by order. Null once it is swapped in. */
+  readonly incoming = new Map<string, Data | null>()
+
+  constructor(name: string, isServer: boolean) {
+    this.name = name
+    this.isServer = isServer
+  }
+}
+
+export class World {
+  now = 0
+  cluster = 'first'
+  hosts: Host[] = []
+  everyMs = 0
+  isBucketUp = true
+  hasRsync = true
+  /** The name of the claim's current PersistentVolume. */
+  volume = ''
+  lastWrite = 0
+  violation: string | null = null
+  /** Lets faults hit critical moments: a write to a PersistentVolume, a swap, or an upload to the bucket. */
+  atCriticalStep: (host: Host, isUpload?: boolean) => void = () => undefined
+  readonly kubernetes = new FakeKubernetes()
+  /** The snapshots of each repository, by server name or BUCKET. */
+  readonly repositories = new Map<string, StoredSnapshot[]>()
+  readonly snapshots: StoredSnapshot[] = []
+  readonly datastoreBackups: { readonly id: string; readonly objects: Objects; isInBucket: boolean }[] = []
+  readonly random: Random
+  readonly trace: string[] = []
+  readonly #queue = createQueue()
+
+  constructor(random: Random) {
+    this.random = random
+  }
+
+  log(text: string): void {
+    this.trace.push(`${(this.now / 1_000).toFixed(1).padStart(7)} ${text}`)
+  }
+
+  require(rule: number, holds: unknown, otherwise: string): void {
+    if (!holds) this.violation ??= `rule ${rule}: ${otherwise}`
+  }
+
+  after(ms: number, run: () => void): void {
+    this.#queue.add(this.now + ms, run)
+  }
+
+  every(ms: number, run: () => void): void {
+    this.after(ms, () => {
+      run()
+      this.every(ms, run)
+    })
+  }
+
+  async run(ms: number): Promise<void> {
+    const end = this.now + ms
+    while (this.violation === null && this.#queue.nextAt() <= end) {
+      this.now = this.#queue.nextAt()
+      this.#queue.take()?.()
+      // This lets every promise settle that the event has resolved.
+      await setImmediate()
+    }
+  }
+
+  host(name: unknown): Host | undefined {
+    return this.hosts.find((host) => host.name === name)
+  }
+
+  reaches(from: Host, to: Host): boolean {
+    return to.isUp && to.frozenUntil <= this.now && !from.cutFrom.has(to) && !to.cutFrom.has(from)
+  }
+
+  get path(): string {
+    return `/storage/${this.volume}`
+  }
+
+  get record(): VolumeRecord | null {
+    const text = this.kubernetes.objects.get(`configmaps/${recordName(this.volume)}`)?.data?.record
+    return text === undefined ? null : recordSchema.parse(JSON.parse(text))
+  }
+
+  /** The machine to which Kubernetes binds the volume now. */
+  get boundTo(): Host | undefined {
+    const volume = this.kubernetes.objects.get(`persistentvolumes/${this.volume}`)
+    if (volume === undefined || volume.metadata.deletionTimestamp) return undefined
+    return this.host(/"values":\["(\w+)"/.exec(JSON.stringify(volume.spec))?.[1])
+  }
+
+  get podHost(): Host | undefined {
+    return this.host(this.kubernetes.objects.get('pods/till')?.spec?.nodeName)
+  }
+
+  /** Installs the app with a new volume, in place of any earlier one. */
+  install(host: Host, bytes: number): void {
+    const { kubernetes } = this
+    kubernetes.objects.delete(`persistentvolumes/${this.volume}`)
+    kubernetes.objects.delete('pods/till')
+    this.volume = `pvc-${this.now}`
+    this.lastWrite = this.now
+    const metadata = { name: 'till', namespace: 'shop', uid: this.volume }
+    const matchExpressions = [{ key: 'kubernetes.io/hostname', operator: 'In', values: [host.name] }]
+    const spec = {
+      claimRef: metadata,
+      local: { path: this.path },
+      persistentVolumeReclaimPolicy: this.random.pick(['Delete', 'Retain']),
+      nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions }] } },
+    }
+    kubernetes.put('deployments', { metadata, spec: { template: { spec: POD } } })
+    kubernetes.put('persistentvolumeclaims', { metadata })
+    kubernetes.put('persistentvolumes', { metadata: { name: this.volume }, spec })
+    host.directories.set(this.path, { writtenAt: this.now, bytes })
+  }
+
+  /** Starts the app's pod if its volume is bound, and lets a running pod write. */
+  runApp(): void {
+    const metadata = { name: 'till', namespace: 'shop', ownerReferences: [{ kind: 'ReplicaSet' }] }
+    if (this.podHost === undefined && this.boundTo?.isUp)
+      this.kubernetes.put('pods', { metadata, spec: { ...POD, nodeName: this.boundTo.name } })
+    const host = this.podHost
+    if (!host?.isUp) return
+    const data = host.directories.get(this.path)
+    const isCurrent = data?.writtenAt === this.lastWrite || this.restored.delete(data)
+    this.require(20, isCurrent, `the app runs on ${host.name} without its latest writes`)
+    this.lastWrite = this.now
+    host.directories.set(this.path, { writtenAt: this.now, bytes: data?.bytes ?? 0 })
+  }
+
+  /** Data that a restore has put in place. Only this may lack the app's latest writes. */
+  readonly restored = new Set<Data | undefined>()
+}
+
+const POD = { volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }] }
+
+/** Whether `a` was started after `b` was complete. Backups that overlap in time have no order. */
+export const isNewer = (a: StoredSnapshot, b: StoredSnapshot): boolean => a.startedAt > b.storedAt
+export const isSound = ({ bytes }: Snapshot): boolean => bytes > EMPTY_BYTES

@@ -1,0 +1,139 @@
+/**
+ * Backs up the datastore soon after a workload, a volume or a cluster setting has changed, and tracks which volumes have
+ * their app off site (rule 18). It reads the state before the backup, and stores its hashes in a ConfigMap once the folder
+ * or bucket has a verified copy. So it compares no clocks.
+ */
+import { hash } from 'node:crypto'
+import * as z from 'zod'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
+import { listObjects, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { listOf, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
+import type { ListedBackup } from '../../backups/list-backups.ts'
+import type { LocalVolume } from '../core/record.ts'
+import { CONFIG_MAPS } from '../kubernetes/records.ts'
+import type { BackupServer } from './backup-server.ts'
+
+export interface DatastoreBackups {
+  settings(): object
+  /** The names of the folder and the bucket. Empty if automatic datastore backups are off. */
+  destinations(): readonly string[]
+  afterAppChange(): Promise<{ readonly id: string }>
+  list(): Promise<{ readonly backups: readonly ({ readonly id: string } & Pick<ListedBackup, 'places'>)[] }>
+}
+
+const NAME = 'muster-saved-apps'
+const PATH = `${CONFIG_MAPS}/${NAME}`
+const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemonsets', 'batch/v1/cronjobs']
+/** The minimum time between two backups. */
+const INTERVAL_MS = 2 * 60_000
+/** A backup that has not reached a destination after this long is made again. */
+const REPEAT_MS = 60 * 60_000
+/** Other servers leave the backup to the leader for this long. The leader may run an older release. */
+const FOLLOWER_MS = 5 * 60_000
+
+const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
+
+/** Ignores the replica count, which an autoscaler changes all the time. */
+const workloadSchema = z
+  .object({
+    metadata: metadataSchema,
+    spec: section({ template: z.unknown().optional(), jobTemplate: z.unknown().optional() }),
+  })
+  .transform(({ metadata: { namespace, uid }, spec }) => {
+    const claims = [...JSON.stringify(spec).matchAll(/"claimName":"([^"]+)"/g)].map(
+      ([, name]) => `${namespace}/${name}`,
+    )
+    return { namespace, uid, claims, template: hashOf(spec) }
+  })
+/** `state` is a hash of everything that triggers a backup, and `volumes` has one for each volume with its workloads. */
+const contentsSchema = z.object({ state: z.string(), volumes: listOf(z.string()) })
+type Contents = z.infer<typeof contentsSchema>
+const placesSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
+const storedSchema = z.object({ metadata: metadataSchema, data: section({ places: z.string().catch('') }) })
+
+export class AppBackups {
+  readonly #datastore: DatastoreBackups
+  #workloads: readonly z.infer<typeof workloadSchema>[] = []
+  /** What the newest datastore backup in each place is known to contain. */
+  #saved: Record<string, Contents> | null = null
+  /** The backup that this server made, until all destinations have it. */
+  #pending: { readonly id: string; readonly contents: Contents } | null = null
+  #madeAt = Number.NEGATIVE_INFINITY
+  #outdatedSince: number | null = null
+  #wasRestored = false
+
+  constructor(datastore: DatastoreBackups) {
+    this.#datastore = datastore
+  }
+
+  readonly placesWithApp = (volume: LocalVolume): string[] | null =>
+    this.#saved &&
+    Object.entries(this.#saved).flatMap(([place, { volumes }]) =>
+      volumes.includes(this.#keyOf(volume)) ? place : [],
+    )
+
+  /** A restored ConfigMap describes a backup that newer ones may have replaced. */
+  noteRestore(): void {
+    this.#wasRestored = true
+    this.#saved = null
+    this.#pending = null
+  }
+
+  async pass({ api, clock, view }: BackupServer, volumes: readonly LocalVolume[]): Promise<void> {
+    if (this.#wasRestored) await nullOnStatus(404, api.request('DELETE', PATH))
+    this.#wasRestored = false
+    const stored = await readObject(api, PATH, storedSchema)
+    const saved = placesSchema.parse(jsonOrNull(stored?.data.places ?? ''))
+    const lists = await Promise.all(
+      WORKLOADS.map((kind) => listObjects(api, `/apis/${kind}`, workloadSchema)),
+    )
+    this.#workloads = lists.flat().filter(({ namespace }) => namespace !== 'kube-system')
+    this.#saved = saved
+    const { cluster, isLeader } = view()
+    const backedUp = volumes.filter(({ record }) => record?.backup)
+    const keys = backedUp.map((volume) => this.#keyOf(volume))
+    const state = hashOf(
+      cluster,
+      this.#datastore.settings(),
+      this.#workloads,
+      keys,
+      backedUp.map(({ machine }) => machine),
+    )
+    const outdated = this.#datastore
+      .destinations()
+      .filter((place) =>
+        isLeader ? saved[place]?.state !== state : keys.some((key) => !saved[place]?.volumes.includes(key)),
+      )
+    // A cluster without apps may be a replacement, whose backups should not hide those of the lost cluster.
+    if (outdated.length === 0 || keys.length + this.#workloads.length === 0) {
+      this.#outdatedSince = null
+      this.#pending = null
+      return
+    }
+    const now = clock.monotonic()
+    this.#outdatedSince ??= now
+    if (!isLeader && now - this.#outdatedSince < FOLLOWER_MS) return
+    if (now - this.#madeAt >= (this.#pending?.contents.state === state ? REPEAT_MS : INTERVAL_MS)) {
+      this.#madeAt = now
+      this.#pending = { id: (await this.#datastore.afterAppChange()).id, contents: { state, volumes: keys } }
+    }
+    if (this.#pending === null) return
+    const { id, contents } = this.#pending
+    const copies = (await this.#datastore.list()).backups.find((backup) => backup.id === id)?.places
+    if (copies === undefined) this.#pending = null
+    const reached = outdated.filter((place) =>
+      copies?.some(({ name, verifiedAt }) => name === place && verifiedAt !== null),
+    )
+    if (reached.length === 0) return
+    for (const place of reached) saved[place] = contents
+    const data = { places: JSON.stringify(saved) }
+    if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
+    else await patchObject(api, PATH, stored, { data })
+  }
+
+  #keyOf({ name, claim, record }: LocalVolume): string {
+    const users = this.#workloads.flatMap(({ uid, claims }) => (claims.includes(claim) ? uid : []))
+    return hashOf(name, claim, record?.cluster, users)
+  }
+}

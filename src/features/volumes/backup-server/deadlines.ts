@@ -1,0 +1,80 @@
+/** Limits how long volume jobs can take, and how long they wait for a folder or bucket (rule 21). */
+import { once } from 'node:events'
+import { durationText } from '../../../core/base/setting-keys.ts'
+import type { LocalVolume } from '../core/record.ts'
+import { VolumeError } from '../errors.ts'
+import type { BackupServer } from './backup-server.ts'
+import type { Store } from './stores.ts'
+
+type Task<T> = (signal: AbortSignal) => Promise<T>
+
+/** The interval and the timeout of the probes that check whether a store still responds. */
+export const PROBE_MS = 20_000
+const HINT = 'check the disks and the network connections that the backup uses'
+
+/** The deadline for transferring a volume: six hours, plus the time that its last backup would take at 1 Mbit/s. */
+export const transferMs = ({ record }: LocalVolume): number =>
+  3_600_000 * Math.round(6 + (record?.backup?.bytes ?? 0) / 450e6)
+
+/** Runs a task, and aborts its signal with the error that `watch` returns. */
+async function withWatchdog<T>(signal: AbortSignal, watch: Task<Error>, task: Task<T>): Promise<T> {
+  const ended = new AbortController()
+  const end = (reason: unknown): void => ended.abort(reason)
+  watch(ended.signal).then(end, end)
+  return await task(AbortSignal.any([signal, ended.signal])).finally(() => ended.abort())
+}
+
+export function withDeadline<T>(
+  { clock }: BackupServer,
+  ms: number,
+  signal: AbortSignal,
+  task: Task<T>,
+): Promise<T> {
+  const timeout = () => new VolumeError(`timed out after ${durationText(ms)}`, HINT)
+  return withWatchdog(signal, (ended) => clock.sleep(ms, ended).then(timeout), task)
+}
+
+/** Stops waiting for a task when its signal aborts. A request to a hanging share or bucket cannot be interrupted. */
+export const abandoning =
+  <T>(task: Task<T>): Task<T> =>
+  async (signal) => {
+    signal.throwIfAborted()
+    return await Promise.race([task(signal), once(signal, 'abort').then(() => Promise.reject(signal.reason))])
+  }
+
+export async function findWithin(
+  server: BackupServer,
+  store: Store,
+  claim: string,
+  ms: number,
+  signal: AbortSignal,
+) {
+  const key = await server.key()
+  return await withDeadline(
+    server,
+    ms,
+    signal,
+    abandoning(() => store.find(key, claim)),
+  )
+}
+
+/** Runs a task until its store fails two probes in a row. restic itself would retry for many minutes. */
+export function whileResponding<T>(
+  server: BackupServer,
+  store: Store,
+  claim: string,
+  signal: AbortSignal,
+  task: Task<T>,
+): Promise<T> {
+  const watch: Task<Error> = async (ended) => {
+    for (let failures = 0; failures < 2; ) {
+      await server.clock.sleep(PROBE_MS, ended)
+      failures = await findWithin(server, store, claim, PROBE_MS, ended).then(
+        () => 0,
+        () => failures + 1,
+      )
+    }
+    return new VolumeError(`${store.place()} has stopped responding`, HINT)
+  }
+  return withWatchdog(signal, watch, abandoning(task))
+}

@@ -1,0 +1,74 @@
+/** Lists a claim's backups on the servers, in their folders and in the bucket. */
+
+import { type Asks, Unanswered } from '../calls.ts'
+import type { FoundBackups } from '../core/listing.ts'
+import type { Snapshot } from '../core/snapshots.ts'
+import { errorOf } from '../errors.ts'
+import { IncompleteListing } from '../restic.ts'
+import type { BackupServer } from './backup-server.ts'
+import { abandoning, findWithin, withDeadline } from './deadlines.ts'
+import { MissingFolder } from './stores.ts'
+
+/** The deadlines for reaching a store, and for listing a repository in it. */
+const FIND_MS = 10_000
+const LIST_MS = 60_000
+
+const merged = (all: readonly FoundBackups[]): FoundBackups => ({
+  backups: all.flatMap(({ backups }) => backups),
+  silent: all.flatMap(({ silent }) => silent),
+})
+const unavailable = (name: string, error: unknown): FoundBackups => ({
+  backups: [],
+  silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
+})
+
+/** Lists a claim's backups in the stores of this server. */
+export async function backupsHere(
+  server: BackupServer,
+  { claim, isLocal }: Asks<'backups'>,
+  ended: AbortSignal,
+): Promise<FoundBackups> {
+  const lists = [server.own, ...(isLocal ? [] : server.external)].map(
+    async (store): Promise<FoundBackups> => {
+      const located = (all: readonly Snapshot[]) =>
+        all.map((one) => ({ ...one, server: server.view().self, store: store.kind, place: store.place() }))
+      try {
+        const repository = await findWithin(server, store, claim, FIND_MS, ended)
+        if (repository === null) return merged([])
+        const list = abandoning((signal) =>
+          server.tools.listSnapshots(repository, { signal, isUrgent: true }),
+        )
+        return { backups: located(await withDeadline(server, LIST_MS, ended, list)), silent: [] }
+      } catch (error) {
+        return {
+          ...unavailable(store.place(), error),
+          backups: error instanceof IncompleteListing ? located(error.readable) : [],
+        }
+      }
+    },
+  )
+  return merged(await Promise.all(lists))
+}
+
+/** Lists a claim's backups on all servers, since each may have its own folder. Copies on the servers' disks come first. */
+export async function findBackups(
+  server: BackupServer,
+  claim: string,
+  signal: AbortSignal,
+  isLocal = false,
+): Promise<FoundBackups> {
+  const peers = server.view().machines.filter(({ isServer }) => isServer)
+  const lists = peers.map((peer) =>
+    peer.alive
+      ? server
+          .call(peer, 'backups', { claim, isLocal }, signal)
+          .catch((error: unknown) => unavailable(peer.name, error))
+      : unavailable(peer.name, new Unanswered(peer.name)),
+  )
+  const { backups, silent } = merged(await Promise.all(lists))
+  const distinct = new Map(silent.map((one) => [`${one.name} ${one.isMissing}`, one]))
+  return {
+    backups: backups.toSorted((a, b) => Number(b.store === 'server') - Number(a.store === 'server')),
+    silent: [...distinct.values()],
+  }
+}

@@ -1,0 +1,113 @@
+/** Creates, checks and prunes the repositories of a backup server. */
+
+import type { Copy } from '../core/record.ts'
+import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
+import { errorOf, VolumeError } from '../errors.ts'
+import type { Repository } from '../restic.ts'
+import { DamagedRepository, IncompleteListing } from '../restic.ts'
+import { NoRoom } from '../room.ts'
+import type { BackupServer, Work } from './backup-server.ts'
+import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
+import type { Store } from './stores.ts'
+
+/** The share of the data that the daily check reads. That covers about three quarters of it in a month. */
+const READ_BACK_PERCENT = 5
+
+/** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */
+export function readableOf(error: unknown): Snapshot[] {
+  if (error instanceof IncompleteListing) return error.readable
+  throw error
+}
+
+/**
+ * Returns this server's repository for a claim. A new repository takes the chunker parameters of the one in the bucket or
+ * folder: with different parameters, restic would upload the whole volume again.
+ */
+export async function ownRepository(server: BackupServer, claim: string, work: Work): Promise<Repository> {
+  const { own, external, log } = server
+  const key = await server.key()
+  for (const store of (await own.find(key, claim)) === null ? external.toReversed() : []) {
+    try {
+      const like = await findWithin(server, store, claim, PROBE_MS, work.signal)
+      if (like !== null)
+        return await withDeadline(server, 6 * PROBE_MS, work.signal, (signal) =>
+          own.findOrCreate(key, claim, { ...work, signal }, like),
+        )
+    } catch (error) {
+      log('info', 'volume.chunker-unknown', { claim, place: store.place(), message: errorOf(error).message })
+    }
+  }
+  return await own
+    .findOrCreate(key, claim, work)
+    .catch((error: unknown) => Promise.reject(naming(server, error)))
+}
+
+function naming({ own }: BackupServer, error: unknown): VolumeError {
+  const { message, hint } = errorOf(error)
+  return new (error instanceof NoRoom ? NoRoom : VolumeError)(`on ${own.place()}, ${message}`, hint)
+}
+
+export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: Copy): boolean =>
+  checkedAt === null || Math.abs(clock.now() - checkedAt) >= DAY_MS
+
+/** Runs a job that writes to a repository. If the disk fills up, prunes the repository so that a retry may fit. */
+export async function makingRoom<T>(
+  server: BackupServer,
+  store: Store,
+  repository: Repository,
+  work: Work,
+  job: () => Promise<T>,
+): Promise<T> {
+  try {
+    // Check first, so that the app is not paused for a backup that cannot start.
+    await server.tools.requireRoom(repository.address, 0, 'backup')
+    return await job()
+  } catch (error) {
+    if (!(error instanceof NoRoom)) throw error
+    await prune(server, store, repository, work)
+    throw naming(server, error)
+  }
+}
+
+/** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
+async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
+  try {
+    const ids = expiredSnapshots(await server.tools.listSnapshots(repository, work)).map(({ id }) => id)
+    const isTight =
+      store.kind !== 'bucket' &&
+      (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(
+        () => false,
+        () => true,
+      ))
+    await server.tools.forgetAndPrune(repository, ids, isTight, work)
+  } catch (error) {
+    work.signal.throwIfAborted()
+    server.log('warn', 'volume.not-pruned', { place: store.place(), message: errorOf(error).message })
+  }
+}
+
+/** Checks and prunes a repository once a day. A damaged repository is also checked by `muster volume save`. */
+export async function maintain(
+  server: BackupServer,
+  store: Store,
+  repository: Repository,
+  copy: Copy,
+  work: Work,
+): Promise<Copy> {
+  const checkedAt = server.clock.now()
+  const isDamaged = copy.damage !== null
+  if (!isCheckDue(server, copy) && !(isDamaged && work.isUrgent)) return copy
+  work.report(`reading it back from ${store.place()}`)
+  try {
+    // Another random sample could miss the known damage, so read everything.
+    await server.tools.readBack(repository, isDamaged ? 100 : READ_BACK_PERCENT, work)
+  } catch (error) {
+    work.signal.throwIfAborted()
+    const { message, hint } = errorOf(error)
+    if (store.kind === 'server' || error instanceof DamagedRepository)
+      return { ...copy, checkedAt, damage: message }
+    throw new VolumeError(`the copy could not be checked: ${message}`, hint)
+  }
+  await prune(server, store, repository, work)
+  return { ...copy, checkedAt, damage: null }
+}

@@ -1,0 +1,34 @@
+/** Determines which failures a volume's backups would survive (rule 18). */
+import {
+  awaitsRecovery,
+  type ClusterView,
+  type LocalVolume,
+  machineCalled,
+  placesOf,
+  type VolumeRecord,
+} from './record.ts'
+
+/** Returns the time of the newest sound backup in each external store. */
+export function copiedTimes(record: VolumeRecord): Record<string, number> {
+  const { backup, copiedAt, copies } = record
+  const times = { ...copiedAt }
+  if (backup !== null && backup.kind !== 'unfit' && !backup.isShrunk)
+    for (const place of placesOf(record).slice(1)) times[place] = backup.at
+  for (const { place, damage } of copies) if (damage !== null) delete times[place]
+  return times
+}
+
+/** Returns the server that has the newest backup, unless the backup would be lost with the volume's machine. */
+export function otherServerOf(volume: LocalVolume, view: ClusterView): string | null {
+  const [copy] = volume.record?.copies ?? []
+  if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null
+  return machineCalled(view, copy.place)?.isServer ? copy.place : null
+}
+
+/** Returns the newest sound backup that would come back with its app after the loss of all machines. */
+export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
+  if (volume.record === null || awaitsRecovery(volume, view)) return null
+  const copies = Object.entries(copiedTimes(volume.record)).map(([place, at]) => ({ place, at }))
+  const withApp = copies.filter(({ place }) => view.placesWithApp(volume)?.includes(place))
+  return withApp.sort((a, b) => b.at - a.at)[0] ?? null
+}

@@ -1,0 +1,139 @@
+/**
+ * Copies a volume directly to another machine with rsync, in several passes, so that a move stops the app only for the
+ * last changes. The target runs an rsync daemon for each pass: chrooted, write-only and with a one-time password.
+ */
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { rename, writeFile } from 'node:fs/promises'
+import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { join } from 'node:path'
+import type { Clock } from '../../../host/base/clock.ts'
+import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
+import type { Asks, Gives } from '../calls.ts'
+import { withinRoom } from '../room.ts'
+import { runTool, ToolError } from '../tools.ts'
+import { SETTLED_MS } from './mirror.ts'
+import { readTree, type Tree } from './tree.ts'
+import { mappedInodes, writersOf } from './writers.ts'
+
+const DAEMON_CONFIG = `log file = /dev/null
+reverse lookup = no
+[volume]
+path = %DIRECTORY%
+secrets file = %SECRETS%
+auth users = muster
+use chroot = yes
+munge symlinks = no
+uid = 0
+gid = 0
+read only = no
+write only = yes
+`
+const FLAGS = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--force', '--contimeout=10', '--timeout=300']
+const LISTED = ['--from0', '--files-from=-', '--ignore-missing-args', '--ignore-times']
+/** rsync's exit codes for files that could not be read or have vanished, which is normal while the app runs. */
+const PARTIAL_EXIT_CODES: readonly unknown[] = [23, 24]
+const CONNECTIONS_MAX = 8
+
+export class Transfers {
+  readonly #cgroups: string
+  readonly #clock: Clock
+  /** The functions that stop the rsync daemons, by the directory that they write to. */
+  readonly #receivers = new Map<string, () => Promise<unknown>>()
+  /** The files that the last pass of each volume has copied. A stamp that cannot be trusted is empty. */
+  readonly #sent = new Map<string, { readonly order: string; readonly tree: Tree }>()
+
+  constructor(cgroups: string, clock: Clock) {
+    this.#cgroups = cgroups
+    this.#clock = clock
+  }
+
+  async receive(
+    incoming: string,
+    { order, host }: Asks<'receive'>,
+    signal: AbortSignal,
+  ): Promise<Gives<'receive'>> {
+    await this.stopReceiving(incoming)
+    await runTool('rsync', ['--version'], { signal, isUrgent: true })
+    const [secret, config] = [randomBytes(24).toString('hex'), join(incoming, 'rsyncd.conf')]
+    const env = {
+      PATH: process.env.PATH,
+      DIRECTORY: join(incoming, `${order}.part`, 'data'),
+      SECRETS: join(incoming, 'secrets'),
+    }
+    await makeDirectoryDurably(env.DIRECTORY)
+    await writeFile(env.SECRETS, `muster:${secret}\n`, { mode: 0o600 })
+    await writeFile(config, DAEMON_CONFIG)
+    const stopped = new AbortController()
+    const runs: Promise<unknown>[] = []
+    const serve = (socket: Socket) =>
+      withinRoom(incoming, 'restore', stopped.signal, (signal) => {
+        const args = ['--pdeathsig', 'TERM', 'rsync', '--daemon', `--config=${config}`]
+        const child = spawn('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] })
+        return new Promise((resolve) => child.on('close', resolve).on('error', () => undefined))
+      })
+    // The sender reports any failure.
+    const listener = createServer({ pauseOnConnect: true }, (socket) => {
+      runs.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
+    })
+    listener.maxConnections = CONNECTIONS_MAX
+    await once(listener.listen(0, host).unref(), 'listening')
+    this.#receivers.set(incoming, () => {
+      listener.close()
+      stopped.abort()
+      return Promise.all(runs)
+    })
+    return { port: (listener.address() as AddressInfo).port, secret }
+  }
+
+  async stopReceiving(incoming: string): Promise<void> {
+    await this.#receivers.get(incoming)?.()
+    this.#receivers.delete(incoming)
+  }
+
+  async seal(incoming: string, { order, isFinal }: Asks<'seal'>, signal: AbortSignal): Promise<null> {
+    await this.stopReceiving(incoming)
+    await runTool('sync', ['--file-system', incoming], { signal, isUrgent: true })
+    if (isFinal) await rename(join(incoming, `${order}.part`), join(incoming, order))
+    await syncDirectory(incoming)
+    return null
+  }
+
+  /** rsync compares size and mtime, which miss some writes. So it is also given the files that mirror.ts would distrust. */
+  async send({ path, order, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
+    const pace = { signal, isUrgent: true }
+    const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
+    let isComplete = true
+    const rsync = async (flags: readonly string[], files?: readonly string[]): Promise<void> => {
+      if (files?.length === 0) return
+      const input = files && Buffer.from(files.map((file) => `./${file}`).join('\0'), 'latin1')
+      const options = { ...pace, input, cwd: path, env: { RSYNC_PASSWORD: to.secret } }
+      await runTool('rsync', [...FLAGS, ...flags, './', url], options).catch((error: unknown) => {
+        if (isFinal || !(error instanceof ToolError && PARTIAL_EXIT_CODES.includes(error.outcome.exitCode)))
+          throw error
+        isComplete = false
+      })
+    }
+    const settledAt = this.#clock.now() - SETTLED_MS
+    const mapped = await mappedInodes(await writersOf(path, this.#cgroups))
+    const tree = new Map(await readTree(path, pace))
+    const last = this.#sent.get(path)
+    const before = last?.order === order ? last.tree : undefined
+    this.#sent.delete(path)
+    const [patched, replaced]: [string[], string[]] = [[], []]
+    for (const [file, entry] of tree) {
+      if (entry.changedAt >= settledAt || mapped.has(entry.inode)) tree.set(file, { ...entry, stamp: '' })
+      const old = before?.get(file)
+      if (entry.type !== 'f' || entry.stamp === old?.stamp) continue
+      // Patching in place would also change the copy's hard links.
+      if (entry.inode === old?.inode && entry.links === 1 && old.links === 1) patched.push(file)
+      else if (before !== undefined || isFinal) replaced.push(file)
+    }
+    await rsync([...LISTED, '--inplace'], patched)
+    await rsync(LISTED, replaced)
+    await rsync(['--delete'])
+    if (!isFinal) this.#sent.set(path, { order, tree: isComplete ? tree : (before ?? tree) })
+    return null
+  }
+}

@@ -1,0 +1,19 @@
+import { readFileSync } from 'node:fs'
+import { expect, it } from 'vitest'
+import { volumeMutants } from '../../../sim/mutants/volumes.ts'
+import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
+
+it.each([
+  [2, ['skew', 'full', 'bucket']],
+  [1, FAULTS],
+] as const)('the volume jobs keep rules 18 to 21 in seed %d with the faults %j', async (seed, faults) => {
+  const scenario = new Scenario(seed, faults)
+  expect(await scenario.run()).toBeNull()
+  expect([...scenario.events]).toContain('recovered')
+})
+
+it.each(volumeMutants)('the planted bug $name matches one place in the source', ({ file, from }) => {
+  expect(
+    readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),
+  ).toHaveLength(2)
+})
