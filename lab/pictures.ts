@@ -49,7 +49,7 @@ async function takeScreenshot(pid: string): Promise<void> {
   const enter = ['--target', pid, '--net']
   await until('the dashboard shows the load of every machine', async () => {
     const { stdout } = await execa('nsenter', [...enter, 'curl', '--silent', '--fail', DASHBOARD])
-    return !stdout.includes('not known')
+    return !stdout.includes('usage unknown')
   })
   using profile = mkdtempDisposableSync(join(tmpdir(), 'muster-pictures-'))
   await execa('nsenter', [

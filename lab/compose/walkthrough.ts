@@ -342,7 +342,11 @@ class Scenario {
     await until('kubectl answers', () => this.#clone.kubectl('get', 'nodes'), WAITING)
     // The proxy takes the servers in turn.
     for (const _ of SERVERS) await this.#clone.kubectl('get', 'nodes')
-    await until(`the page misses ${name}`, async () => /silent/.test(await this.#page()), WAITING)
+    await until(
+      `the dashboard shows ${name} as unreachable`,
+      async () => /unreachable for \d|not seen yet/.test(await this.#page()),
+      WAITING,
+    )
   }
 
   #untilWell(): Promise<StatusDocument> {

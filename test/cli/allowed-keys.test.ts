@@ -126,7 +126,7 @@ describe('an operator', () => {
   it('names no file of the machine that is asked', async () => {
     const { type, member } = await staffed()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
-    expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on the machine that was asked/)])
+    expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
     expect(member.daemon.images).toEqual([])
     const restored = await type(['--cluster', 'boss', 'snapshot', 'restore', '/root/x.backup', '--yes'])
     expect([restored.code, member.daemon.backupsAsked]).toEqual([1, []])

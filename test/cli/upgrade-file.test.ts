@@ -228,7 +228,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     [
       'a file of the member',
       () => `ocifile:${at('os.tar')}`,
-      /with a plain path, sends one of this computer/,
+      /to upload a file from this computer, pass its plain path/,
     ],
   ])('refuses %s before anything is sent, in a dry run too', async (_, file, said) => {
     for (const flag of ['--dry-run', '--yes']) {

@@ -39,7 +39,7 @@ describe('muster dashboard in a browser', () => {
     await browser.open(page.address())
     await browser.see('Machines')
     expect(await browser.ask('document.images.length')).toBe(0)
-    await reach('change', 2)
+    await reach('actions', 2)
     await browser.press('Enter')
     await reach('revoke')
     await browser.press('Enter')
@@ -56,7 +56,7 @@ describe('muster dashboard in a browser', () => {
   it('follows the cluster, and the keyboard stays where it was', async () => {
     await browser.open(page.address())
     await browser.see('Machines')
-    await reach('change')
+    await reach('actions')
     await browser.press('Enter')
     await reach('remove')
     lab().daemon.current = { ...readyStatus(), nodes: [node(0, { stage: 'leaving' }), node(1)] }
@@ -95,7 +95,7 @@ describe('muster dashboard in a browser', () => {
         await browser.see('another site')
         await browser.click('Continue')
         await eventually(async () => expect(await browser.ask('location.origin')).toBe(home.origin))
-        await browser.see(/Not open|Forbidden/)
+        await browser.see(/Not signed in|Forbidden/)
       }
     } finally {
       other.close()

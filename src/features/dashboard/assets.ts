@@ -59,7 +59,7 @@ code { font-size: .9em; }
 pre { white-space: pre-wrap; margin: .5rem 0; }
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }
-#silence { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
+#offline { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
 [hidden] { display: none !important; }
 @media (max-width: 40rem) {
   thead { position: absolute; clip-path: inset(50%); }
@@ -75,7 +75,7 @@ summary { cursor: pointer; } th summary { color: var(--faint); font-weight: norm
 /** Refreshes the dashboard while its tab is visible, and preserves expanded sections and the keyboard focus. */
 const JAVASCRIPT = `
 const PAUSE_MS = 2000
-const silence = document.getElementById('silence')
+const offline = document.getElementById('offline')
 function replaceSection(fresh) {
   const old = document.getElementById(fresh.id)
   if (old === null) return
@@ -97,9 +97,9 @@ async function refresh() {
       const next = new DOMParser().parseFromString(await answer.text(), 'text/html')
       for (const part of [...next.querySelector('main').children]) replaceSection(part)
       document.title = next.title
-      silence.hidden = true
+      offline.hidden = true
     } catch {
-      silence.hidden = false
+      offline.hidden = false
     }
   }
   setTimeout(refresh, PAUSE_MS)

@@ -92,7 +92,7 @@ export function renderDashboard(
 <script src="page.js" defer></script>
 </head>
 <body>
-<p id="silence" role="status" hidden>${self.name} no longer answers. This is its last answer.</p>
+<p id="offline" role="status" hidden>${self.name} is unreachable. The information below may be out of date.</p>
 <main>
 ${section('head', () => headOf(status, health, now, actions, showsNames))}
 ${section('problems', () => problemsOf(status, now, actions))}
@@ -107,7 +107,7 @@ ${section('history', () => historyOf(history))}
 }
 
 const missing = (id: string): Html =>
-  html`<section id="${id}"><p class="warn">A bug in muster keeps it from showing this part (${id}).</p></section>`
+  html`<section id="${id}"><p class="warn">This section (${id}) cannot be shown because of a bug in muster.</p></section>`
 
 function headOf(
   status: StatusDocument,
@@ -123,8 +123,8 @@ function headOf(
 <h1 class="name">${cluster.network} <span class="state ${TONES[cluster.state]}">${cluster.state}</span></h1>
 <p class="verdict ${tone}" role="status">${text.split(' ').map(noWrap)}</p>
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
-<p><small>${leader === undefined ? html`<strong class="bad">No leader in sight.</strong>` : `${leader.name} is the leader.`}
-Seen from ${self.name}, which is ${stageWord(self.stage)}.</small></p>
+<p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
+Reported by ${self.name}, which is ${stageWord(self.stage)}.</small></p>
 ${actions.ofCluster(status)}</header>`
 }
 
@@ -147,8 +147,8 @@ function problemsOf({ problems }: StatusDocument, now: Date, actions: DashboardA
     .map((problem) => problemOf(problem, now, actions))
   const infos = problems.filter(isInfo).map((problem) => problemOf(problem, now, actions))
   return html`${problemList(shown)}
-<section id="remarks" aria-label="Remarks"${infos.length === 0 ? html` hidden` : ''}>
-<details id="remarks-all"><summary>${infos.length === 1 ? 'A remark' : `${infos.length} remarks`}</summary><ul class="cards">${infos}</ul></details></section>`
+<section id="notes" aria-label="Notes"${infos.length === 0 ? html` hidden` : ''}>
+<details id="notes-all"><summary>${infos.length === 1 ? '1 note' : `${infos.length} notes`}</summary><ul class="cards">${infos}</ul></details></section>`
 }
 
 const problemOf = (
@@ -160,7 +160,7 @@ const problemOf = (
 ${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
 
 /** Renders the backtick-quoted parts of a message as `<code>` elements. */
-const withCode = (text: string): Html =>
+export const withCode = (text: string): Html =>
   html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
 
 const problemList = (shown: readonly Html[]): Html =>
@@ -182,7 +182,7 @@ function workOf(
   const rollouts = [rollout, beside].filter((shown) => shown !== null)
   const isQuiet = act === null && waitingFor.length === 0 && rollouts.every(({ state }) => state === 'done')
   return html`<section id="work" aria-labelledby="work-title"${isQuiet ? html` hidden` : ''}>
-<h2 id="work-title">Under way</h2>
+<h2 id="work-title">In progress</h2>
 ${act === null ? '' : html`<p>${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofLock(act)}`}
 ${rollouts.map((shown) => rolloutOf(shown, actions))}
 <ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
@@ -192,8 +192,9 @@ function rolloutOf(rollout: StatusRollout, actions: DashboardActions): Html {
   const { done, all } = countDone(rollout)
   const { target, command, state, reason, nodes } = rollout
   const kind = rolloutKind(rollout)
-  const to = target ?? (kind === 'os' ? 'another system' : 'new settings')
-  const what = command === undefined ? `Rollout ${rollout.number} to ${to}` : `On every machine, ${command}`
+  const to = target ?? (kind === 'os' ? 'another OS image' : 'new settings')
+  const what =
+    command === undefined ? `Rollout ${rollout.number} to ${to}` : `Run ${command} on every machine`
   return html`<div class="rollout">
 <p><label for="rollout-${kind}">${what}: ${state}, ${done} of ${all} machines done</label></p>
 <progress id="rollout-${kind}" max="${Math.max(all, 1)}" value="${done}"></progress>
@@ -230,15 +231,15 @@ type Apps = NonNullable<ReturnType<typeof appsBy>>
 const appCounts = ({
   people,
   kubernetes,
-}: Apps): Html => html`<p>${upText(people)} up, and ${upText(kubernetes)} of Kubernetes’ own.
-<small><code>muster dashboard</code> and <code>muster status</code> name them.</small></p>`
+}: Apps): Html => html`<p>${upText(people)} apps and ${upText(kubernetes)} Kubernetes components are up.</p>
+<p><small>Run <code>muster dashboard</code> to see app names, links and volume backups.</small></p>`
 
 const upText = (apps: readonly AppHealth[]): string => `${apps.filter(isUp).length} of ${apps.length}`
 
 function appDetails({ people, kubernetes }: Apps): Html {
   const areAllUp = kubernetes.every(isUp)
-  return html`${people.length === 0 ? html`<p>None yet.</p>` : appList(people)}
-${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes’ own: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
+  return html`${people.length === 0 ? html`<p>No apps are deployed yet.</p>` : appList(people)}
+${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes components: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
 }
 
 function appList(apps: readonly AppHealth[]): Html {
@@ -259,7 +260,8 @@ function appList(apps: readonly AppHealth[]): Html {
 ${healthy.length > APPS_SHOWN ? html`<p><small>and ${healthy.length - APPS_SHOWN} more</small></p>` : ''}`
 }
 
-const countText = ({ ready, wanted }: AppHealth): string => (wanted === 0 ? 'off' : `${ready} of ${wanted}`)
+const countText = ({ ready, wanted }: AppHealth): string =>
+  wanted === 0 ? 'scaled to 0' : `${ready} of ${wanted} ready`
 
 function machinesOf(status: StatusDocument, health: ClusterHealth | null, actions: DashboardActions): Html {
   const hasVersions = status.nodes.some(({ os }) => os.version !== null)
@@ -270,12 +272,12 @@ function machinesOf(status: StatusDocument, health: ClusterHealth | null, action
 <td data-name="state">${stateOf(node)}</td>
 ${meters(own, node.alive)}
 <td data-name="address">${node.address ?? ''}</td>
-<td data-name="path">${pathText(node)}</td>${hasVersions ? html`<td data-name="system">${node.os.version ?? ''}</td>` : ''}</tr>`
+<td data-name="connection">${pathText(node)}</td>${hasVersions ? html`<td data-name="OS">${node.os.version ?? ''}</td>` : ''}</tr>`
   })
   return html`<section id="machines" aria-labelledby="machines-title">
 <h2 id="machines-title">Machines</h2>
-<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="the load average of a minute, per processor core">load</th><th scope="col">memory</th>
-<th scope="col">disk</th><th scope="col">address</th><th scope="col">path</th>${hasVersions ? html`<th scope="col">system</th>` : ''}</tr></thead>
+<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="one-minute load average per CPU core">load</th><th scope="col">memory</th>
+<th scope="col">disk</th><th scope="col">address</th><th scope="col">connection</th>${hasVersions ? html`<th scope="col">OS</th>` : ''}</tr></thead>
 <tbody>${rows}</tbody></table>
 ${networkDiagram(status)}</section>`
 }
@@ -286,11 +288,11 @@ const marksOf = ({ cluster }: StatusDocument, { id, role }: StatusNode): string 
 const stateOf = (node: StatusNode): Html =>
   node.alive
     ? html`${node.stage === null ? 'alive' : stageWord(node.stage)}`
-    : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `silent for ${durationText(node.lastSeenMs)}`}</strong>`
+    : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `unreachable for ${durationText(node.lastSeenMs)}`}</strong>`
 
 function meters(machine: MachineHealth | null, isAlive: boolean): Html {
   if (machine === null)
-    return html`<td colspan="3" class="unknown">${isAlive ? html`<small>not known</small>` : ''}</td>`
+    return html`<td colspan="3" class="unknown">${isAlive ? html`<small>usage unknown</small>` : ''}</td>`
   const disk = machine.disks.toSorted((a, b) => b.used - a.used)[0]
   return html`${meter('load', machine.load, isBusy(machine))}${meter('memory', machine.memory, isMemoryNearlyFull(machine))}${
     disk === undefined ? html`<td></td>` : meter('disk', disk.used, isDiskNearlyFull(disk), disk.path)

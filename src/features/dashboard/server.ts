@@ -147,8 +147,8 @@ function addDashboard(routes: Routes, view: DashboardView, onBug = rethrow): voi
 const listenProblem = (address: string, port: number, code: string): HostProblem => ({
   code: 'page.address',
   severity: 'warning',
-  message: `cannot serve the page at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
-  hint: 'set page.listen to an address of this machine, and page.port to a free port; port 0 switches the page off',
+  message: `cannot serve the dashboard at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
+  hint: 'set page.listen to an address of this machine, and page.port to a free port; port 0 disables the dashboard',
 })
 
 /**
@@ -159,7 +159,7 @@ const requireIpHost: RouteMiddleware = async ({ req }, next) => {
   const { hostname } = new URL(req.url)
   return hostname === 'localhost' || isIP(hostname.replace(/^\[(.*)\]$/, '$1')) !== 0
     ? await next()
-    : errorResponse(421, named)
+    : errorResponse(421, hostNameRejected)
 }
 
 /** Limits the request rate per client IP before any handler runs, because every pod can reach this server. */
@@ -177,8 +177,8 @@ const tooManyRequests: ErrorDocument['error'] = {
   hint: 'try again in a second',
 }
 
-const named: ErrorDocument['error'] = {
+const hostNameRejected: ErrorDocument['error'] = {
   code: 'MUSTER_E_API_NAME',
-  message: 'open this page by the machine’s IP address, not by a name',
+  message: 'open the dashboard by the machine’s IP address, not by a host name',
   hint: '`muster status` shows the addresses',
 }

@@ -235,7 +235,7 @@ const invalidResponse = (why: string, cause?: unknown): DaemonApiError =>
   new DaemonApiError(
     'MUSTER_E_API_ANSWER',
     `cannot understand the daemon's answer: ${why}`,
-    'the command and the daemon may have different versions: restart the daemon to run this one',
+    'the command and the daemon may have different versions: restart the daemon so that it runs the installed version',
     { cause },
   )
 
@@ -256,7 +256,7 @@ function unreachable(socketPath: string, error: NodeJS.ErrnoException): Error {
   }
   return new NoDaemonError(
     `no daemon answers at ${socketPath}${error.code === undefined ? '' : ` (${error.code})`}`,
-    'start it with `systemctl start muster`, or in the foreground with `muster up`; or name its socket with --socket; `muster doctor` says what prevents it',
+    'start it with `systemctl start muster`, or in the foreground with `muster up`; or name its socket with --socket; `muster doctor` shows why the daemon cannot start',
     { cause: error },
   )
 }

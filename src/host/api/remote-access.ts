@@ -29,8 +29,8 @@ const may = (
 
 /** The permissions that routes can require. Columns: server, agent, operator, reader, read-only dashboard, token. */
 export const PERMISSIONS = {
-  see: may('see status, history and figures', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
-  read: may('read logs, events, support archives, traffic and health by machine, without secrets', [
+  see: may('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
+  read: may('read logs, events, support archives, traffic, app health and volume lists, without secrets', [
     'yes',
     'yes',
     'yes',
@@ -38,7 +38,7 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  command: may('command the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
+  command: may('run commands that change the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
   others: may('read what `muster run --all` printed on other machines, and prepare their factory reset', [
     'yes',
     'no',
@@ -55,10 +55,14 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  prepare: may(
-    'read and upload what a command needs: all settings, images, manifests, which servers survived',
-    ['yes', 'yes', 'yes', 'no', 'no', 'no'],
-  ),
+  prepare: may('read all settings, upload images and manifests, and plan a recovery', [
+    'yes',
+    'yes',
+    'yes',
+    'no',
+    'no',
+    'no',
+  ]),
   datastore: may('get the kubeconfig, make and list backups, restore and move volumes', [
     'yes',
     'no',
@@ -68,7 +72,7 @@ export const PERMISSIONS = {
     'no',
   ]),
   power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
-  token: may('get the token, and with it let a machine join as an agent', [
+  token: may('get the network token, which lets a machine join as an agent', [
     'yes',
     'yes',
     'yes',
@@ -76,7 +80,7 @@ export const PERMISSIONS = {
     'no',
     'yes',
   ]),
-  act: may('run a command there while the others can do without the machine (`muster run`)', [
+  act: may('run a local command under the disruption lock (`muster run`)', [
     'yes',
     'signed',
     'no',
@@ -84,14 +88,7 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  machine: may('do what concerns only that machine: adopt, reset, use its files', [
-    'yes',
-    'yes',
-    'no',
-    'no',
-    'no',
-    'no',
-  ]),
+  machine: may('adopt or reset the local machine, and use its files', ['yes', 'yes', 'no', 'no', 'no', 'no']),
 }
 export type PermissionName = keyof typeof PERMISSIONS
 
@@ -110,9 +107,10 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
       ? 'you cannot do this with a reader’s key, which only shows the status, logs and events'
-      : 'this concerns only one machine, and cannot be done from elsewhere',
+      : // Released clients match the start of this message.
+        'this concerns only one machine, and is not available through remote access',
     hint: isForOperators
-      ? 'use an operator’s key: add the cluster with it by `muster context add`'
+      ? 'use an operator’s key: pass it to `muster context add`'
       : 'log in to that machine, and run the command there',
   }
 }
@@ -124,13 +122,12 @@ export const isUnsigned = (caller: RemoteCaller, route: Route, request: unknown)
 
 export const UNSIGNED_COMMAND: AccessDenied = {
   code: 'MUSTER_E_API_UNSIGNED',
-  message: 'no operator signed this command, and commands from elsewhere must be signed',
+  message: 'no operator signed this command, and remote commands must be signed',
   hint: 'use `muster --cluster`, which signs it',
 }
 
 export const FILES_OF_MACHINE: AccessDenied = {
   code: 'MUSTER_E_API_RIGHT',
-  message:
-    'this names a file on the machine that was asked, and commands from elsewhere cannot use files there',
-  hint: 'give an address or a registry instead, or log in to the machine that has the file; `muster upgrade FILE`, with a plain path, sends one of this computer',
+  message: 'the image source is a file on a cluster member, and remote commands cannot read a member’s files',
+  hint: 'use a URL or a registry, or log in to the machine that has the file; to upload a file from this computer, pass its plain path to `muster upgrade FILE`',
 }

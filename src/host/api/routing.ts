@@ -127,7 +127,7 @@ type Refusal = ErrorDocument['error']
 const tooLarge = (bytesMax: number): Refusal => ({
   code: 'MUSTER_E_API_TOO_LARGE',
   message: `the request is larger than ${bytesMax} bytes`,
-  hint: 'send only the verb’s arguments',
+  hint: 'send only the command’s arguments',
 })
 
 function badBody({ issues: [issue] }: z.ZodError): Refusal {
@@ -136,7 +136,7 @@ function badBody({ issues: [issue] }: z.ZodError): Refusal {
   return {
     code: 'MUSTER_E_API_BODY',
     message: `the request is not the JSON that this command expects${what}`,
-    hint: 'send the verb’s arguments; adopt and reset take {}',
+    hint: 'send the command’s arguments; adopt and reset take {}',
   }
 }
 

@@ -96,7 +96,7 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
     throw new ApiServerError(
       'MUSTER_E_SOCKET_IN_USE',
       `another daemon answers at ${socketPath}`,
-      'stop that one first, or give this one another path with --socket',
+      'stop the other daemon first, or choose a different path with --socket',
     )
   }
   unlinkSync(socketPath)

@@ -55,6 +55,6 @@ describe('in a real browser, the page', () => {
     const shown = await lookAt(await serve(daemon), 5_000)
     expect(shown).toContain('<title>shop-12 (formed)</title>')
     expect(shown).toMatch(/id="problems".*?<p>None\.<\/p>/s)
-    expect(shown).toMatch(/id="silence"[^>]*hidden/)
+    expect(shown).toMatch(/id="offline"[^>]*hidden/)
   })
 })

@@ -32,9 +32,9 @@ describe('muster dashboard', () => {
       nodes: [node(0), node(3, { role: 'agent' }), node(4, { role: 'pending' })],
     }
     const text = await read(home)
-    expect(text).toMatch(/rack-1 server change demote replace remove revoke ready/)
-    expect(text).toMatch(/rack-4 agent change promote replace remove revoke/)
-    expect(text).toMatch(/rack-5 pending change approve/)
+    expect(text).toMatch(/rack-1 server actions demote replace remove revoke ready/)
+    expect(text).toMatch(/rack-4 agent actions promote replace remove revoke/)
+    expect(text).toMatch(/rack-5 pending actions approve/)
   })
 
   it.each([
@@ -80,9 +80,9 @@ describe('muster dashboard', () => {
   it('steers rollouts, ends acts, and saves backups', async () => {
     const { home, read, send } = await open()
     lab().daemon.current = busyStatus()
-    expect(await read(home)).toMatch(/end it Rollout 3 .* resume abort roll back/)
+    expect(await read(home)).toMatch(/break the lock Rollout 3 .* resume abort roll back/)
     await send(`${home}do/rollout-rollback?os=on`, { os: 'on', 'accept-downtime': 'on' })
-    await send(`${home}do/act-break?number=1`)
+    await send(`${home}do/lock-break?number=1`)
     expect(lab().daemon.orders.map(({ command }) => command)).toEqual([
       { verb: 'rollout', to: 'rollback', kind: 'os', limits: { acceptDowntime: true } },
       { verb: 'act-break', attempt: 1 },

@@ -38,10 +38,10 @@ describe('the page', () => {
 
   it('says first how the cluster is', async () => {
     expect(words(await page(), 'head')).toBe(
-      'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Seen from rack-1, which is ready.',
+      'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
     )
     expect(words(await page(busyStatus()), 'head')).toContain(
-      'degraded rack-2 does not answer. 3 of 4 machines alive No leader in sight.',
+      'degraded rack-2 does not answer. 3 of 4 machines alive No leader is reachable.',
     )
     expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines were found')
   })
@@ -58,7 +58,7 @@ describe('the page', () => {
     const problems = [{ ...info, message: 'a file differs', hint: '' }]
     const text = await page({ ...readyStatus(), problems })
     expect(text).toMatch(/<section id="problems"[^>]* hidden>/)
-    expect(text).toMatch(/<details id="remarks-all"><summary>A remark<\/summary>.*a file differs/s)
+    expect(text).toMatch(/<details id="notes-all"><summary>1 note<\/summary>.*a file differs/s)
   })
 
   it('shows what is under way only while something is', async () => {
@@ -100,7 +100,7 @@ describe('the page', () => {
   it('shows how full each machine is that answers, and says of others that it is not known', async () => {
     const text = words(await page(readyStatus(), [], healthOf()), 'machines')
     expect(text).toMatch(
-      /rack-1 server ready 20 % 50 % 97 % \/var 10.86.0.1 rack-2 server, leader ready not known/,
+      /rack-1 server ready 20 % 50 % 97 % \/var 10.86.0.1 rack-2 server, leader ready usage unknown/,
     )
   })
 

@@ -24,22 +24,22 @@ export function actionLinks(base: string): DashboardActions {
   return {
     ofCluster: (status) => row(forCluster(status)),
     ofMachine: (node, status) =>
-      html`<details id="change-${node.id}"><summary>change</summary>${row(forMachine(node, status))}</details>`,
+      html`<details id="change-${node.id}"><summary>actions</summary>${row(forMachine(node, status))}</details>`,
     ofRollout: (rollout) => row(forRollout(rollout)),
-    ofLock: ({ attempt }) => row([['lock break', 'end it', { number: String(attempt) }]]),
+    ofLock: ({ attempt }) => row([['lock break', 'break the lock', { number: String(attempt) }]]),
     ofHint: (hint) => row(inHint(hint)),
   }
 }
 
 function forCluster({ cluster, distribution, rollout, beside }: StatusDocument): Link[] {
   if (cluster.id === null) return []
-  const backup: Link[] = distribution.kind === 'none' ? [] : [['snapshot save', 'save a backup']]
+  const backup: Link[] = distribution.kind === 'none' ? [] : [['snapshot save', 'back up the datastore']]
   // A finished rollout is no longer shown, but can still be rolled back.
   const done = [rollout, beside].find(
     (one) => one !== null && rolloutKind(one) === 'os' && one.state === 'done' && !one.isBack,
   )
   const back: Link[] = done ? [['rollout rollback', 'roll back the last upgrade', { os: 'on' }]] : []
-  return [['upgrade', 'upgrade'], ...backup, ...back]
+  return [['upgrade', 'upgrade the OS'], ...backup, ...back]
 }
 
 function forMachine({ id, name, role }: StatusNode, { nodes }: StatusDocument): Link[] {

@@ -109,9 +109,9 @@ const rollback = (action: DashboardAction): DashboardAction => ({
 })
 
 const lockBreak: DashboardAction = {
-  title: 'end an act whose holder does not come back',
+  title: 'force the release of a disruption lock',
   description: LOCK_BREAK_DESCRIPTION,
-  fields: [field('number', 'number of the act', 'text', false)],
+  fields: [field('number', 'the lock’s number, from `muster lock list`', 'text', false)],
   flags: {},
   takesReason: true,
   async prepare(given, options, context) {
@@ -124,9 +124,9 @@ const lockBreak: DashboardAction = {
 }
 
 const snapshotSave: DashboardAction = {
-  title: 'back the datastore up now',
+  title: 'back up the datastore now',
   description: 'Makes a backup of the datastore.',
-  fields: [field('name', 'its name (default: the network’s name and the time)', 'text')],
+  fields: [field('name', 'the backup’s name (default: the network’s name and the time)', 'text')],
   flags: {},
   takesReason: false,
   prepare: async (given, _, context) => ({
@@ -136,18 +136,13 @@ const snapshotSave: DashboardAction = {
 }
 
 const upgrade: DashboardAction = {
-  title: 'boot another image on every machine, one after another',
+  title: 'upgrade the OS image of every machine in a rolling update',
   description:
-    'An image is ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS for the system’s own tool. `muster upgrade --help` has all forms.',
+    'Specify the image as URL@sha256:DIGEST or docker://REGISTRY/NAME:TAG. `muster upgrade --help` lists the other formats.',
   fields: [
-    field(
-      'image',
-      'image; for several architectures, several images with spaces between them',
-      'text',
-      false,
-    ),
+    field('image', 'the OS image, or one image per CPU architecture, separated by spaces', 'text', false),
     field('named', 'a name for the version', 'text'),
-    field('canary', 'how many machines go first; then you check them, and resume', 'text'),
+    field('canary', 'how many machines to upgrade before the rollout pauses for you to check them', 'text'),
     field('window', WINDOW_HELP, 'text'),
     field('snapshot', SNAPSHOT_HELP, 'flag'),
     field('accept-downtime', DOWNTIME_HELP, 'flag'),

@@ -43,11 +43,11 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   routes.use(headers)
   routes.use(async (context, next) => {
     if (LOOPBACK_HOSTS.includes(new URL(context.req.url).hostname)) return await next()
-    return context.html(refuse('Wrong address', 'This page only answers at 127.0.0.1.'), 421)
+    return context.html(refuse('Wrong host name', 'The dashboard is only available at 127.0.0.1.'), 421)
   })
   routes.get('/open/:secret', (context) => {
     if (!isSame(context.req.param('secret'), secret))
-      return context.html(refuse('This address was already used', 'The terminal shows a new one.'), 403)
+      return context.html(refuse('This URL was already used', 'The terminal shows a new URL.'), 403)
     secret = random()
     setCookie(context, COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
     onOpened()
@@ -59,7 +59,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   routes.use(async (context, next) => {
     if (isSame(getCookie(context, COOKIE) ?? '', session)) return await next()
     return context.html(
-      refuse('Not open', 'Open the address that `muster dashboard` shows in its terminal.'),
+      refuse('Not signed in', 'Open the URL that `muster dashboard` shows in its terminal.'),
       403,
     )
   })
@@ -68,7 +68,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
     // Clone the request, because the route handler also reads the body.
     const given = new URLSearchParams(await context.req.raw.clone().text()).get('token')
     if (isSame(given ?? '', token)) return await next()
-    return context.html(refuse('Nothing was done', 'This page only takes commands from its own forms.'), 403)
+    return context.html(refuse('Nothing was done', 'The form’s CSRF token is invalid. Reload the form.'), 403)
   })
   return { routes, path, token, address: (port) => `http://127.0.0.1:${port}/open/${secret}` }
 }

@@ -20,11 +20,11 @@ function row(site: SiteSummary, base: string, now: Date): Html {
   const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
   const tone =
     !answers || state === 'degraded' || state === 'conflict' ? 'bad' : state === 'formed' ? 'good' : 'warn'
-  const unreachableText = `${fault ?? ''}; seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+  const unreachableText = `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
   const worst =
     problem === null ? '' : `${problem.message}${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
   return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
-<td data-name="state"><span class="${tone}">${answers ? state : 'silent'}</span></td>
+<td data-name="state"><span class="${tone}">${answers ? state : 'unreachable'}</span></td>
 <td data-name="alive">${answers ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
 <td data-name="problem">${answers ? worst : unreachableText}</td></tr>`

@@ -16,7 +16,7 @@ import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { SCRIPT, STYLE } from '../assets.ts'
-import { type Html, renderDashboard } from '../render.ts'
+import { type Html, renderDashboard, withCode } from '../render.ts'
 import { abortedBy } from './abort.ts'
 import { actionLinks, formPath } from './action-links.ts'
 import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
@@ -106,7 +106,10 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   routes.get(`${base}/answers/:id`, (request) => {
     const answer = answers.get(request.req.param('id'))
     if (answer === undefined)
-      return request.html(frame('No such answer', html`<p>The history shows what was done.</p>`), 404)
+      return request.html(
+        frame('This result is no longer available', html`<p>The history shows what was done.</p>`),
+        404,
+      )
     if (answer.result !== null) return request.html(frame(answer.title, answer.result))
     return request.html(frame(answer.title, html`<p role="status">In progress.</p>`, true))
   })
@@ -119,7 +122,7 @@ const entryForm = (
   given: URLSearchParams,
   path: string,
   nodes: readonly StatusNode[],
-): Html => html`<section><p>${description}</p>
+): Html => html`<section><p>${withCode(description)}</p>
 <form action="${path}">
 ${fields.map((field) => inputOf(field, given.get(field.name)))}
 <datalist id="machines">${nodes.map(({ name, role }) => html`<option value="${name}">${role}</option>`)}</datalist>
@@ -129,11 +132,11 @@ function inputOf({ name, label, kind, isOptional }: ActionField, value: string |
   if (kind === 'flag') return checkbox(name, label, value !== null)
   const list = kind === 'machine' ? html` list="machines"` : ''
   const need = isOptional ? '' : html` required`
-  return html`<label>${name} <small>${label}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${list}${need}></label>`
+  return html`<label>${name} <small>${withCode(label)}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${list}${need}></label>`
 }
 
 const checkbox = (name: string, label: string, isChosen: boolean): Html =>
-  html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${label}</small></label>`
+  html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${withCode(label)}</small></label>`
 
 /** Renders the confirmation form. If the action has no required arguments, the form includes the optional ones. */
 const confirmationForm = (
@@ -145,7 +148,7 @@ const confirmationForm = (
 ): Html => {
   const known = fields.some(({ isOptional }) => !isOptional) ? fields : []
   const open = known.length === 0 ? fields : []
-  return html`<section><p>${description}</p>
+  return html`<section><p>${withCode(description)}</p>
 <dl>${known.flatMap(({ name }) => (given.get(name) ? [html`<dt><small>${name}</small></dt><dd>${given.get(name)}</dd>`] : []))}</dl>
 ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</pre>`}
 <form method="post" action="${path}">
@@ -154,6 +157,6 @@ ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</p
 ${open.map((field) => inputOf(field, given.get(field.name)))}
 ${known.flatMap(({ name }) => (given.get(name) ? [html`<input type="hidden" name="${name}" value="${given.get(name)}">`] : []))}
 ${Object.entries(flags).map(([flag, label]) => checkbox(flag, label, given.has(flag)))}
-${takesReason ? html`<label>why <small>the reason, for the history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
+${takesReason ? html`<label>reason <small>optional; recorded in the cluster’s history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
 <button>Continue</button></form></section>`
 }

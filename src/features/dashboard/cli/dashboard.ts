@@ -28,29 +28,29 @@ interface Options extends SocketOption, KeyOption {
 }
 
 const HELP = `
-It prints an address for a browser on this machine, which works in one browser. Each action asks first, as the command does,
-and takes a reason for the history. (The page that every member serves on port 7947 only shows the cluster.)
+Prints a single-use URL to open in a browser on this machine. Each action asks for confirmation, and accepts a reason
+to record in the history. Every member also serves a read-only dashboard on port 7947.
 
-If \`muster context list\` has several clusters and you name none, the first page lists them all. On a member it shows the
-member's own cluster, unless \`muster context use\` chose another.
+If \`muster context list\` has several clusters and you omit --cluster, the dashboard lists them all. On a cluster
+member it shows the local cluster, unless you selected another cluster with \`muster context use\`.
 
-To use it from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 HOST muster dashboard --port 8080
+To use the dashboard from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 HOST muster dashboard --port 8080
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addDashboard(program: Command, context: Context): void {
   withSocket(program.command('dashboard'))
     .summary('open the cluster in your browser, with buttons for actions')
-    .description(
-      'Serves a page for your browser that shows the cluster and has buttons for actions, until Ctrl-C.',
-    )
-    .option('--port <number>', 'TCP, on 127.0.0.1 (default: any free one)')
+    .description('Serves a web dashboard for viewing and managing the cluster, until you press Ctrl-C.')
+    .option('--port <number>', 'the TCP port to listen on at 127.0.0.1 (default: any free port)')
     .option('--key <file>', "an operator's private key, to sign commands with")
     .addHelpText('after', HELP)
-    .action((options: Options, command: Command) => page(options, command.optsWithGlobals(), context))
+    .action((options: Options, command: Command) =>
+      serveDashboard(options, command.optsWithGlobals(), context),
+    )
 }
 
-async function page(
+async function serveDashboard(
   options: Options,
   { cluster }: { readonly cluster?: string },
   context: Context,
@@ -83,7 +83,7 @@ async function page(
   }
   const opened = (server.address() as AddressInfo).port
   print(guard.address(opened))
-  remark('open this address in a browser on this machine; Ctrl-C ends the page')
+  remark('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
   if (!leaving.aborted) await once(leaving, 'abort')
   await closeGently(server)
 }

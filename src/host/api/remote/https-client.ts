@@ -284,13 +284,13 @@ function unreachableError(
   )
   if (shared !== undefined) {
     return new NoDaemonError(
-      `the member of ${name} that was asked before does not answer again: ${texts.join('; ')}`,
+      `cannot reconnect to the member of ${name} that handled the first step of this command: ${texts.join('; ')}`,
       'several machines answer at one address, and this command needs the same one for all its steps: run `muster context add` with the address of a single server',
     )
   }
   return new NoDaemonError(
     texts.length === 0 ? `${name} has no address` : `no member of ${name} answers: ${texts.join('; ')}`,
-    'check the network on the way (VPN, firewall), and `muster.remote` in the members’ configuration; `muster context add` changes the addresses',
+    'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration; `muster context add` changes the addresses',
   )
 }
 

@@ -223,7 +223,7 @@ const UNKNOWN_KEY: AccessDenied = {
 const TOO_MANY: AccessDenied = {
   code: 'MUSTER_E_API_TOO_OFTEN',
   message: `this key already has ${CONNECTIONS_PER_KEY} open connections`,
-  hint: 'end some of the commands that use it',
+  hint: 'stop some of the running commands that use this key',
 }
 const NO_PLAN: AccessDenied = {
   code: 'MUSTER_E_API_NO_PLAN',
@@ -235,5 +235,5 @@ const listenProblem = (address: string, port: number, code: string): HostProblem
   code: 'remote.address',
   severity: 'warning',
   message: `cannot listen for remote commands at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
-  hint: 'set remote.listen to an address of this machine, and remote.port to a free port; port 0 switches this off',
+  hint: 'set remote.listen to an address of this machine, and remote.port to a free port; port 0 disables remote access',
 })

@@ -48,7 +48,7 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
   gauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
   gauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
   gauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
-  gauge(registry, 'muster_expect', 'Machines expected on the first day', cluster.expect)
+  gauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
   gauge(registry, 'muster_term', 'Term of the leader', cluster.term)
   if (cluster.planIndex !== null) gauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
   const state = labelledGauge('muster_cluster_state', '1 for the state of the cluster, 0 for all others', [
@@ -69,11 +69,11 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
   for (const { name, voter, healthy } of distribution.members) {
     member.set({ node: name, voter: String(voter) }, Number(healthy))
   }
-  gauge(registry, 'muster_act', 'Whether an act is held', Number(status.act !== null))
+  gauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
   gauge(
     registry,
     'muster_act_age_seconds',
-    'How long the act has been held',
+    'How long the disruption lock has been held',
     (status.act?.ageMs ?? 0) / 1_000,
   )
   gauge(registry, 'muster_waiting_for', 'How many things this node is waiting for', status.waitingFor.length)
@@ -153,22 +153,22 @@ function exposeNodes(
   const direct = new Gauge({
     ...peer,
     name: 'muster_peer_direct',
-    help: 'Whether the mesh has a direct path to it, not a relayed one',
+    help: 'Whether the mesh has a direct path to the peer, not a relayed one',
   })
   const handshake = new Gauge({
     ...peer,
     name: 'muster_peer_last_handshake_timestamp_seconds',
-    help: 'Time of the last WireGuard handshake with it',
+    help: 'Time of the last WireGuard handshake with the peer',
   })
   const received = new Counter({
     ...peer,
     name: 'muster_peer_received_bytes_total',
-    help: 'Received from it through the mesh',
+    help: 'Bytes received from the peer through the mesh',
   })
   const sent = new Counter({
     ...peer,
     name: 'muster_peer_sent_bytes_total',
-    help: 'Sent to it through the mesh',
+    help: 'Bytes sent to the peer through the mesh',
   })
   const counted = new Map(traffic.map((item) => [String(item.id), item]))
   for (const { id, name: node, role, alive: isAlive, path } of nodes) {
