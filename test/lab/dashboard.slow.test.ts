@@ -1,13 +1,16 @@
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { useDaemon } from '../cli/daemon.ts'
+import { NOW } from '../cli/run.ts'
 import { type ServedDashboard, serveDashboard } from '../cli/visitor.ts'
 import { eventually } from '../eventually.ts'
 import { type Browser, startBrowser } from '../features/dashboard/browser.ts'
 import { busyStatus, longHistory, MARKUP } from '../features/dashboard/busy.ts'
-import { node, readyStatus } from '../host/api/fixtures.ts'
+import { shopHealth, shopStatus, shopVolumes } from '../features/dashboard/shop.ts'
+import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
 
 const lab = useDaemon()
 let page: ServedDashboard
@@ -33,7 +36,43 @@ const reach = async (name: string, times = 1) => {
   }
 }
 
+/** Checks that the page fits a desktop and a phone. If SCREENSHOTS names a directory, saves an image of each. */
+async function expectToFit(name: string): Promise<void> {
+  for (const [width, scheme] of [
+    [1100, 'light'],
+    [360, 'dark'],
+  ] as const) {
+    await browser.resize(width, scheme)
+    await eventually(async () =>
+      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
+    )
+    const directory = process.env.SCREENSHOTS
+    if (directory) writeFileSync(`${directory}/${name}-${width}.png`, await browser.screenshot())
+  }
+}
+
 describe('muster dashboard in a browser', () => {
+  it('shows app links and off-site copies, and submits a ticked checkbox', async () => {
+    const { daemon } = lab()
+    daemon.current = shopStatus()
+    daemon.history = historyOfThree
+    daemon.healthNow = shopHealth(NOW)
+    daemon.localVolumes = () => ({ ok: true, ...shopVolumes(NOW) })
+    await browser.open(page.address())
+    await browser.see('s3://shop-backups/muster')
+    expect(await browser.ask('[...document.querySelectorAll("#apps a")].map((a) => a.href)')).toContain(
+      'https://stock.shop.example/',
+    )
+    await expectToFit('dashboard')
+    await browser.click('remove', '#machines')
+    await browser.see('allow-unchecked')
+    await browser.ask('document.querySelector("[name=allow-unchecked]").click()')
+    await expectToFit('node-remove')
+    await browser.click('Continue')
+    await browser.see(/^done$/m)
+    expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
+  })
+
   it('gives an order by keyboard, without a script, and leaves people’s text a text', async () => {
     await browser.withoutScripts()
     await browser.open(page.address())

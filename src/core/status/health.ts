@@ -28,6 +28,10 @@ export const riskSchema = z.object({
   hint: z.string().max(1_024),
 })
 
+export const ENDPOINTS_MAX = 8
+export const ENDPOINT_LENGTH_MAX = 512
+export const endpointsSchema = z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(ENDPOINTS_MAX)
+
 const appSchema = z.object({
   kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
   namespace: z.string(),
@@ -44,6 +48,8 @@ const appSchema = z.object({
   downMs: z.number().optional(),
   /** Set if the app runs on one machine, null if it runs on several, and absent if unknown or irrelevant. */
   risk: riskSchema.nullable().optional(),
+  /** The URLs and ports at which clients reach the app, as untrusted text. Daemons up to 0.3.0 report none. */
+  endpoints: endpointsSchema.optional(),
 })
 export type AppHealth = Inferred<typeof appSchema>
 

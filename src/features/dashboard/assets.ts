@@ -24,10 +24,9 @@ h1:not(.name)::first-letter { text-transform: uppercase; }
 .verdict.warn { color: var(--warn); } .verdict.bad { color: var(--bad); }
 .facts { list-style: none; display: flex; flex-wrap: wrap; gap: .75rem 2.5rem; padding: 0; margin: 1rem 0; color: var(--faint); }
 .facts strong { display: block; white-space: nowrap; font-size: 1.5rem; line-height: 1.2; color: var(--ink); font-variant-numeric: tabular-nums; }
-.apps { list-style: none; padding: 0; display: grid; grid-template-columns: repeat(auto-fill, minmax(13rem, 1fr)); gap: .25rem 1rem; }
-.apps li::before { content: ""; display: inline-block; width: .6rem; height: .6rem; margin-right: .5rem; border: 1px solid var(--good); border-radius: 50%; background: var(--good); }
-.apps small { white-space: nowrap; }
-.apps li.off::before { background: none; }
+.apps { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(17rem, 100%), 1fr)); gap: 0 1rem; }
+.note { font-size: .85rem; color: var(--faint); font-weight: normal; }
+#volumes thead th:first-child { width: 48%; } #volumes td { min-width: 8rem; } #volumes small { display: block; overflow-wrap: anywhere; }
 .meter { display: flex; align-items: center; gap: .5rem; white-space: nowrap; }
 .meter progress { width: 3.5rem; height: .5rem; } progress.bad { accent-color: var(--bad); }
 h2 { font-size: 1.1rem; margin: 0 0 .5rem; }
@@ -36,7 +35,7 @@ section { background: var(--card); border: 1px solid var(--line); border-radius:
 ul, ol { margin: .25rem 0; padding-left: 1.25rem; }
 .cards { list-style: none; padding: 0; }
 .cards li { border-left: .3rem solid var(--line); padding: .25rem .75rem; margin: .5rem 0; }
-.cards .bad { border-color: var(--bad); } .cards .warn { border-color: var(--warn); }
+.cards li.good { border-color: var(--good); color: inherit; } .cards .bad { border-color: var(--bad); } .cards .warn { border-color: var(--warn); }
 .state { font-size: .85rem; border: 1px solid; border-radius: 1rem; padding: .1rem .6rem; vertical-align: middle; }
 .good { color: var(--good); } .state.warn { color: var(--warn); } strong.bad, span.bad { color: var(--bad); } span.warn, p.warn { color: var(--warn); }
 small, time, .mark { color: var(--faint); font-weight: normal; }

@@ -1,7 +1,7 @@
 /** Draws the mesh as an SVG diagram, with this machine in the centre and a line to each connected peer. */
 import { html } from 'hono/html'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
-import type { Html } from './render.ts'
+import type { Html } from './markup.ts'
 
 /** Larger clusters get no diagram, because the machine names would overlap. */
 const MACHINES_MAX = 24

@@ -21,6 +21,7 @@ import {
 import {
   countDone,
   type HistoryEntry,
+  hasKubernetes,
   rolloutKind,
   type StatusDocument,
   type StatusLock,
@@ -37,9 +38,10 @@ import {
   pathText,
   waitingText,
 } from '../../host/api/status-text.ts'
+import type { Listing } from '../volumes/core/listing.ts'
+import { endpointLink, type Html, withCode } from './markup.ts'
 import { networkDiagram } from './network-diagram.ts'
-
-export type Html = ReturnType<typeof html>
+import { volumeTable } from './volume-table.ts'
 
 const HISTORY_SHOWN = 8
 const HISTORY_MAX = 200
@@ -66,6 +68,8 @@ export interface DashboardContent {
   readonly status: StatusDocument
   readonly health: ClusterHealth | null
   readonly history: readonly HistoryEntry[]
+  /** Null or absent if the volumes could not be listed. */
+  readonly volumes?: Listing | null
   readonly onBug?: OnBug
 }
 
@@ -75,7 +79,7 @@ export function renderDashboard(
   now: Date,
   own: DashboardActions | null = null,
 ): Html {
-  const { status, health, history } = mapTexts(shown, plainText)
+  const { status, health, history, volumes = null } = mapTexts(shown, plainText)
   const { cluster, self } = status
   const actions = own ?? NO_ACTIONS
   const showsNames = own !== null
@@ -95,9 +99,10 @@ export function renderDashboard(
 <p id="offline" role="status" hidden>${self.name} is unreachable. The information below may be out of date.</p>
 <main>
 ${section('head', () => headOf(status, health, now, actions, showsNames))}
+${section('apps', () => appsOf(status, health, showsNames))}
+${showsNames ? section('volumes', () => volumesOf(status, volumes, now)) : ''}
 ${section('problems', () => problemsOf(status, now, actions))}
 ${section('work', () => workOf(status, now, actions))}
-${section('apps', () => appsOf(health, showsNames))}
 ${section('machines', () => machinesOf(status, health, actions))}
 ${section('datastore', () => datastoreOf(status))}
 ${section('history', () => historyOf(history))}
@@ -119,9 +124,11 @@ function headOf(
   const { cluster, self, nodes } = status
   const { tone, text } = verdictOf(status, health, showsNames)
   const leader = nodes.find(({ id }) => id === cluster.leader)
+  const problems = status.problems.filter(({ severity }) => severity !== 'info').length
   return html`<header id="head">
 <h1 class="name">${cluster.network} <span class="state ${TONES[cluster.state]}">${cluster.state}</span></h1>
 <p class="verdict ${tone}" role="status">${text.split(' ').map(noWrap)}</p>
+${problems === 0 ? '' : html`<p><a href="#problems">See ${problems === 1 ? '1 problem' : `${problems} problems`}</a></p>`}
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
 Reported by ${self.name}, which is ${stageWord(self.stage)}.</small></p>
@@ -158,10 +165,6 @@ const problemOf = (
 ): Html => html`<li class="${PROBLEM_TONES[severity]}">
 <p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
-
-/** Renders the backtick-quoted parts of a message as `<code>` elements. */
-export const withCode = (text: string): Html =>
-  html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
 
 const problemList = (shown: readonly Html[]): Html =>
   html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${shown.length === 0 ? html` hidden` : ''}>
@@ -207,13 +210,14 @@ ${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Mac
 
 const APPS_SHOWN = 60
 
-function appsOf(health: ClusterHealth | null, showsNames: boolean): Html {
+function appsOf(status: StatusDocument, health: ClusterHealth | null, showsNames: boolean): Html {
   const apps = health && appsBy(health)
-  const isShown = apps !== null && apps.people.length + apps.kubernetes.length > 0
-  return html`<section id="apps" aria-labelledby="apps-title"${isShown ? '' : html` hidden`}>
+  const shared = status.cluster.address?.address
+  return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
-${apps === null ? '' : showsNames ? appDetails(apps) : appCounts(apps)}
-${health?.remarks === undefined ? '' : warningsOf(health.remarks, showsNames)}</section>`
+${apps === null ? html`<p class="warn">App health is unknown, because no server has reported it.</p>` : showsNames ? appDetails(apps) : appCounts(apps)}
+${health?.remarks === undefined ? '' : warningsOf(health.remarks, showsNames)}
+${shared === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${shared}</code>.</small></p>`}</section>`
 }
 
 function warningsOf({ unanswered, risks }: AppWarnings, showsNames: boolean): Html {
@@ -242,26 +246,41 @@ function appDetails({ people, kubernetes }: Apps): Html {
 ${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes components: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
 }
 
+/** Lists all unhealthy apps first, then apps with endpoints, then the remaining apps. */
 function appList(apps: readonly AppHealth[]): Html {
-  const order = apps.toSorted((a, b) => compareText(a.name, b.name) || compareText(a.namespace, b.namespace))
-  const healthy = order.filter(isUp)
-  return html`<ul class="cards">${order
-    .filter((app) => !isUp(app))
-    .map(
-      (app) => html`<li class="${isDown(app) ? 'bad' : 'warn'}"><strong>${app.name}</strong> ${countText(app)}
-<small>${app.namespace}</small>${app.why === null ? '' : html`<p>${app.why}</p>`}</li>`,
-    )}</ul>
-<ul class="apps">${healthy
-    .slice(0, APPS_SHOWN)
-    .map(
-      (app) =>
-        html`<li title="${app.namespace}"${app.wanted === 0 ? html` class="off"` : ''}>${app.name} <small>${countText(app)}</small></li>`,
-    )}</ul>
-${healthy.length > APPS_SHOWN ? html`<p><small>and ${healthy.length - APPS_SHOWN} more</small></p>` : ''}`
+  const rank = (app: AppHealth): number => (isUp(app) ? (app.endpoints ? 1 : 2) : 0)
+  const shown = apps
+    .toSorted(
+      (a, b) => rank(a) - rank(b) || compareText(a.name, b.name) || compareText(a.namespace, b.namespace),
+    )
+    .filter((app, at) => at < APPS_SHOWN || rank(app) < 2)
+  return html`<ul class="cards apps">${shown.map(appCard)}</ul>
+${apps.length > shown.length ? html`<p><small>and ${apps.length - shown.length} more that are up</small></p>` : ''}`
+}
+
+function appCard(app: AppHealth): Html {
+  const [tone, state] = isDown(app)
+    ? ['bad', 'down']
+    : !isUp(app)
+      ? ['warn', 'degraded']
+      : app.wanted > 0
+        ? ['good', 'up']
+        : ['plain', 'off']
+  return html`<li class="${tone}"><strong>${app.name}</strong> <span class="${tone}">${state}</span>
+<div class="note">${app.namespace}, ${countText(app)}</div>${app.why === null ? '' : html`<p>${withCode(app.why)}</p>`}
+${app.endpoints?.map((endpoint) => html`<p>${endpointLink(endpoint)}</p>`)}</li>`
 }
 
 const countText = ({ ready, wanted }: AppHealth): string =>
   wanted === 0 ? 'scaled to 0' : `${ready} of ${wanted} ready`
+
+function volumesOf(status: StatusDocument, listing: Listing | null, now: Date): Html {
+  const isShown =
+    listing === null ? hasKubernetes(status) : listing.volumes.length + listing.unsaved.length > 0
+  return html`<section id="volumes" aria-labelledby="volumes-title"${isShown ? '' : html` hidden`}>
+<h2 id="volumes-title">Volumes</h2>
+${volumeTable(listing, now)}</section>`
+}
 
 function machinesOf(status: StatusDocument, health: ClusterHealth | null, actions: DashboardActions): Html {
   const hasVersions = status.nodes.some(({ os }) => os.version !== null)

@@ -1,4 +1,4 @@
-/** API requests that take more than one call to a part of the daemon. */
+/** Implements the API requests that need more than a single call to a daemon component. */
 
 import * as z from 'zod'
 import type { Artefact } from '../../core/file-sources.ts'
@@ -57,7 +57,7 @@ export async function isOnAnotherMember(
   ask: AskPeer,
 ): Promise<boolean> {
   const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
-  // Laptops mostly talk to servers.
+  // Ask servers first, because remote clients usually upload to a server.
   const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
   const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
     if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true
@@ -79,7 +79,7 @@ export async function withRefusal<Fields extends object>(
   }
 }
 
-/** Not for signed commands: the signature covers only what the operator said. */
+/** Sets `acceptDowntime` on a command if `accepts` is true. A signed command is left as is, to keep it valid. */
 export function withDowntime(command: Command, { operator }: CommandIssuer, accepts: boolean): Command {
   if (operator !== null || !accepts) return command
   if (command.verb === 'act-run' || command.verb === 'run-all') return { ...command, acceptDowntime: true }

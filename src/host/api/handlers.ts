@@ -1,6 +1,6 @@
 /**
- * Answers the routes of routes.ts. `allRoutes` is the whole API, and for people elsewhere what their keys
- * permit (remote-access.ts). `openRoutes` is for whoever reaches an address: no secrets, no commands.
+ * Implements the routes declared in routes.ts. `allRoutes` serves the full API, and limits remote clients to what their
+ * key permits. `openRoutes` serves the unauthenticated subset, which has no secrets and no commands.
  */
 
 import { mapTexts, plainText } from '../../core/base/redact.ts'
@@ -31,12 +31,12 @@ import {
 } from './routing.ts'
 import type { DaemonParts, DaemonView } from './view.ts'
 
-/** The daemon itself is the handler of each route that has none in this file. */
+/** The route handlers that the daemon must provide, because this file does not implement them. */
 export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof handlersOver>>
 
 export interface RouteOptions {
   readonly view: DaemonView
-  /** The client sees only that they are internal. */
+  /** Receives unexpected handler errors. The client gets only a generic internal error. */
   readonly onFailure?: (error: unknown) => void
 }
 
@@ -52,7 +52,7 @@ export function openRoutes(
   return routes
 }
 
-/** @param caller null on the local socket */
+/** @param caller the remote client's role, or null for the local Unix socket */
 export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCaller | null = null): Routes {
   const own = handlersOver(view)
   const all = [

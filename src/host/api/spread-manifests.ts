@@ -1,6 +1,6 @@
 /**
- * The plan names a manifest only by its checksum. So before a command does that, the text goes to a majority of
- * the servers, and outlives the one that a person gave it to.
+ * Copies a manifest to a majority of the servers before it is added to the plan. The plan stores only a checksum, so
+ * the manifest would otherwise be lost with the server that received it.
  */
 
 import * as z from 'zod'
@@ -12,7 +12,7 @@ import { peerCall } from '../net/rpc/call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { TakenFile } from './view.ts'
 
-/** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */
+/** Long enough to copy 8 MiB at 1 Mbit/s, but shorter than the client's timeout. A retry resumes the transfer. */
 const SPREAD_MS = 90_000
 
 /** A server asks another server to fetch and store a manifest. One item confirms that it did. */
@@ -30,7 +30,7 @@ interface Servers {
   readonly ask: AskPeer
 }
 
-/** Servers store nothing at an agent's word: they fetch the text from it once the plan names it. */
+/** Does nothing on an agent, because servers fetch a manifest from an agent only after it is in the plan. */
 export async function spreadManifest(
   { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
   { status: { self, nodes }, ask }: Servers,
@@ -39,13 +39,13 @@ export async function spreadManifest(
   const others = servers.filter(({ id }) => id !== self.id)
   if (others.length === servers.length) return { ok: true, sha256 }
   const signal = AbortSignal.timeout(SPREAD_MS)
-  const faults: string[] = []
+  const errors: string[] = []
   const store = async (server: (typeof others)[number]): Promise<boolean> => {
     try {
       for await (const _ of await ask(server.id, STORE_CALL, { name, sha256 }, signal)) return true
-      faults.push(`${server.name} did not get it in time`)
+      errors.push(`${server.name} did not get it in time`)
     } catch (error) {
-      faults.push(errorText(error))
+      errors.push(errorText(error))
     }
     return false
   }
@@ -58,7 +58,7 @@ export async function spreadManifest(
   if (missing <= 0) return { ok: true, sha256 }
   return {
     ok: false,
-    message: `too few servers could store the manifest ${name}: ${faults.join('; ')}`,
+    message: `too few servers could store the manifest ${name}: ${errors.join('; ')}`,
     hint: 'nothing was changed; see `muster status` for the servers, then repeat the command',
   }
 }

@@ -21,6 +21,8 @@ export interface Browser {
   /** No JavaScript from now on. */
   withoutScripts(): Promise<void>
   resize(width: number, scheme: 'light' | 'dark'): Promise<void>
+  /** Captures the whole page as a PNG image. */
+  screenshot(): Promise<Buffer>
   close(): Promise<void>
 }
 
@@ -98,6 +100,10 @@ export async function startBrowser(): Promise<Browser> {
       await send('Emulation.setEmulatedMedia', {
         features: [{ name: 'prefers-color-scheme', value: scheme }],
       })
+    },
+    async screenshot() {
+      const image = await send('Page.captureScreenshot', { captureBeyondViewport: true })
+      return Buffer.from((image as { data: string }).data, 'base64')
     },
     async close() {
       socket.close()

@@ -109,6 +109,17 @@ describe('muster dashboard', () => {
     expect(await read(`${home}do/upgrade?image=nonsense`)).toContain('is not an image')
   })
 
+  it('sends allow-unchecked to the daemon only if its checkbox is ticked', async () => {
+    const { home, get, send } = await open()
+    const path = `${home}do/node-remove?node=rack-4`
+    expect(await (await get(path)).text()).toContain('name="allow-unchecked" value="on">')
+    await send(path)
+    await send(path, { 'allow-unchecked': 'on' })
+    const [unticked, ticked] = lab().daemon.orders
+    expect(unticked?.by).not.toHaveProperty('allowUnchecked')
+    expect(ticked?.by).toHaveProperty('allowUnchecked', true)
+  })
+
   it('gives one order for a double click', async () => {
     const { home, fill } = await open()
     const press = await fill(`${home}do/node-remove?node=rack-4`)

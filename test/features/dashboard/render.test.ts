@@ -5,6 +5,7 @@ import { renderDashboard } from '../../../src/features/dashboard/render.ts'
 import { formingStatus, historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 import { busyStatus, longHistory, MARKUP } from './busy.ts'
+import { shopHealth, shopStatus, shopVolumes } from './shop.ts'
 
 const NOW = new Date('2026-01-02T03:06:05.678Z')
 const page = async (
@@ -40,8 +41,8 @@ describe('the page', () => {
     expect(words(await page(), 'head')).toBe(
       'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
     )
-    expect(words(await page(busyStatus()), 'head')).toContain(
-      'degraded rack-2 does not answer. 3 of 4 machines alive No leader is reachable.',
+    expect(words(await page(busyStatus()), 'head')).toMatch(
+      /degraded rack-2 does not answer\. See \d problems? 3 of 4 machines alive No leader is reachable/,
     )
     expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines were found')
   })
@@ -78,7 +79,9 @@ describe('the page', () => {
     expect(all).not.toMatch(/till|stock/)
     const own = String(await renderDashboard(shown, NOW, actionLinks('')))
     expect(words(own, 'head')).toContain('1 of 2 apps is not up: till.')
-    expect(words(own, 'apps')).toContain('till 0 of 1 shop cannot get its image stock 1 of 1')
+    expect(words(own, 'apps')).toContain(
+      'till down shop, 0 of 1 ready cannot get its image stock up shop, 1 of 1 ready',
+    )
   })
 
   it('names what is at risk or does not answer only to who has a key', async () => {
@@ -95,6 +98,46 @@ describe('the page', () => {
     expect(words(own, 'apps')).toContain(
       'no answer the Ingress shop/till at risk rack-2 alone runs shop/stock',
     )
+  })
+
+  it.each([
+    'javascript:alert(1)//http://a/',
+    'http://bank.example@other.example/',
+    'http://*.shop.example/',
+    'http://shop.example/api(/|$)',
+    `http://shop.example/"${MARKUP}`,
+    '192.0.2.10:5432/TCP',
+  ])('shows the endpoint %s as text, not as a link', async (endpoint) => {
+    const health = healthOf({ ...STOCK, endpoints: [endpoint, 'https://shop.example/a'] })
+    const text = String(
+      await renderDashboard({ status: readyStatus(), health, history: [] }, NOW, actionLinks('')),
+    )
+    expect(/id="apps".*?<\/section>/s.exec(text)?.[0].match(/href="[^"]*"|<img|<code/g)).toEqual([
+      '<code',
+      'href="https://shop.example/a"',
+    ])
+  })
+
+  it('shows each volume’s off-site copy, and hides volumes and endpoints without authentication', async () => {
+    const shown = { status: shopStatus(), health: shopHealth(NOW), volumes: shopVolumes(NOW), history: [] }
+    const text = words(String(await renderDashboard(shown, NOW, actionLinks(''))), 'volumes')
+    expect(text).toContain('shop/stock on rack-1 12 min ago 72 min ago s3://shop-backups/muster')
+    expect(text).toContain('shop/till on rack-1 12 min ago never')
+    expect(text).toContain('shop/orders on rack-1 12 min ago incomplete')
+    expect(text).toContain('shop/menu on rack-1 12 min ago unknown')
+    expect(text).toContain('scheduled backups are off never never')
+    expect(text).toContain('not by muster unknown')
+    expect(String(await renderDashboard(shown, NOW))).not.toMatch(/stock|shop\.example|s3:|5432/)
+  })
+
+  it('reports apps and volumes as unknown if no server lists them', async () => {
+    const text = String(
+      await renderDashboard({ status: shopStatus(), health: null, history: [] }, NOW, actionLinks('')),
+    )
+    for (const id of ['apps', 'volumes']) {
+      expect(text).toContain(`aria-labelledby="${id}-title">`)
+      expect(words(text, id)).toContain('is unknown')
+    }
   })
 
   it('shows how full each machine is that answers, and says of others that it is not known', async () => {

@@ -50,8 +50,8 @@ export function entrancesOf(index: WorkloadIndex): Entrance[] {
     // Without an IngressClass object, a controller still serves Ingresses that name it or that name no class.
     const words = matching.length > 0 ? matching.map(({ controller }) => controller) : [name]
     const matchesClass = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
-    const backends = own.flatMap(({ namespace, services: names }) =>
-      names.flatMap((each) => serviceNamed.get(fullName({ namespace, name: each })) ?? []),
+    const backends = own.flatMap(({ namespace, routes }) =>
+      routes.flatMap(({ service }) => serviceNamed.get(fullName({ namespace, name: service })) ?? []),
     )
     return {
       className: name === '' ? null : name,

@@ -24,7 +24,10 @@ export function unansweredOf(
   const balanced = balancedByK3s(index)
   const unbalanced = index.read.services.filter(
     (service) =>
-      service.type === 'LoadBalancer' && !service.hasAddress && isOld(service) && !balanced(service),
+      service.type === 'LoadBalancer' &&
+      service.addresses.length === 0 &&
+      isOld(service) &&
+      !balanced(service),
   )
   return [
     ...unserved.slice(0, CLASSES_NAMED).map(({ className, ingresses }) => {
@@ -42,7 +45,7 @@ export function unansweredOf(
   ]
 }
 
-function balancedByK3s({ read }: WorkloadIndex): (service: AppService) => boolean {
+export function balancedByK3s({ read }: WorkloadIndex): (service: AppService) => boolean {
   const label = 'svccontroller.k3s.cattle.io/svc'
   const names = new Set(
     read.workloads.map(({ labels }) => `${labels[`${label}namespace`]}/${labels[`${label}name`]}`),

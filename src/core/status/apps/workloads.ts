@@ -83,8 +83,10 @@ export interface AppService {
   readonly selector: Labels
   /** Whether the Service has `externalTrafficPolicy: Local`. */
   readonly isLocal: boolean
-  /** Whether a load balancer has assigned an address to the Service. */
-  readonly hasAddress: boolean
+  /** The IPs or host names that a load balancer has assigned to the Service. */
+  readonly addresses: readonly string[]
+  /** `label` is the port's `appProtocol`, or else its name. */
+  readonly ports: readonly { readonly port: number; readonly protocol: string; readonly label: string }[]
 }
 
 export interface AppIngress {
@@ -92,7 +94,14 @@ export interface AppIngress {
   readonly name: string
   readonly createdAt: number
   readonly className: string | null
-  readonly services: readonly string[]
+  /** The IPs or host names that the Ingress controller has published. */
+  readonly addresses: readonly string[]
+  readonly routes: readonly {
+    readonly service: string
+    readonly host: string | null
+    readonly path: string
+    readonly hasTls: boolean
+  }[]
 }
 
 export interface IngressClass {

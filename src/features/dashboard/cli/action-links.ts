@@ -6,7 +6,8 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../../core/status/status.ts'
-import type { DashboardActions, Html } from '../render.ts'
+import type { Html } from '../markup.ts'
+import type { DashboardActions } from '../render.ts'
 import { DASHBOARD_ACTIONS } from './actions.ts'
 
 type Link = readonly [words: string, label: string, known?: Readonly<Record<string, string>>]

@@ -2,7 +2,7 @@
 import { html } from 'hono/html'
 import type { SiteSummary } from '../../../cli/sites/sites.ts'
 import { ageText } from '../../../host/api/status-text.ts'
-import type { Html } from '../render.ts'
+import type { Html } from '../markup.ts'
 import { htmlDocument } from './layout.ts'
 
 export const CLUSTER_PATH = 'in'

@@ -15,8 +15,12 @@ import { type CommandOptions, WHY_MAX } from '../../../cli/framework/cluster-com
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { VOLUME_ROUTES } from '../../volumes/api.ts'
+import type { Listing } from '../../volumes/core/listing.ts'
 import { SCRIPT, STYLE } from '../assets.ts'
-import { type Html, renderDashboard, withCode } from '../render.ts'
+import { type Html, withCode } from '../markup.ts'
+import { renderDashboard } from '../render.ts'
 import { abortedBy } from './abort.ts'
 import { actionLinks, formPath } from './action-links.ts'
 import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
@@ -45,6 +49,28 @@ export interface ClusterPage {
   readonly leaving: AbortSignal
 }
 
+/** The dashboard refreshes every 2 s, which is too often to list the volumes from Kubernetes. */
+const VOLUMES_CACHE_MS = 10_000
+/** Shorter than the 5 s after which the browser script reports the daemon as unreachable. */
+const VOLUMES_TIMEOUT_MS = 4_000
+const volumesByCluster = new Map<string, Promise<Listing | null>>()
+
+/** Lists a cluster's volumes. Returns null on failure, so that the rest of the dashboard is still shown. */
+function listVolumes(client: DaemonClient, base: string): Promise<Listing | null> {
+  const cached = volumesByCluster.get(base)
+  if (cached !== undefined) return cached
+  const listing = client
+    .routes(VOLUME_ROUTES)
+    .localVolumes({ brief: '1' }, AbortSignal.timeout(VOLUMES_TIMEOUT_MS))
+    .then(
+      (result) => (result.ok ? result : null),
+      () => null,
+    )
+  volumesByCluster.set(base, listing)
+  setTimeout(() => volumesByCluster.delete(base), VOLUMES_CACHE_MS).unref()
+  return listing
+}
+
 export function clusterRoutes({ base, token, options, answers, leaving, ...site }: ClusterPage): Hono {
   const routes = new Hono()
   const context = abortedBy(site.context, leaving)
@@ -54,8 +80,15 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   addAssets(routes, base, STYLE, SCRIPT)
 
   routes.get(`${base}/`, async (request) => {
-    const [status, history, health] = await Promise.all([client.status(), client.history(), client.health()])
-    return request.html(renderDashboard({ status, health, history }, context.io.now(), actionLinks(base)))
+    const [status, history, health, volumes] = await Promise.all([
+      client.status(),
+      client.history(),
+      client.health(),
+      listVolumes(client, base),
+    ])
+    return request.html(
+      renderDashboard({ status, health, history, volumes }, context.io.now(), actionLinks(base)),
+    )
   })
 
   for (const [words, action] of DASHBOARD_ACTIONS) {

@@ -6,7 +6,7 @@ import { failureOf } from '../../../cli/framework/failure.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Asset } from '../assets.ts'
-import type { Html } from '../render.ts'
+import type { Html } from '../markup.ts'
 
 export const smallPage = (title: string, base: string | null, body: Html, isRunning = false): Html =>
   htmlDocument(

@@ -1,8 +1,4 @@
-/**
- * Health of all machines and apps. Members are asked only while somebody looks, and the answer never waits
- * for a slow one.
- */
-
+/** Collects the health of all machines and apps on demand. A slow member delays the result only briefly. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
@@ -11,6 +7,7 @@ import {
   type AppWarnings,
   appWarningsSchema,
   type ClusterHealth,
+  endpointsSchema,
   riskSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
@@ -22,22 +19,22 @@ export interface HealthPoller {
   look(): Promise<ClusterHealth>
 }
 
-/** The page polls every 2 s. */
+/** How long results are reused before members are polled again. The dashboard itself refreshes every 2 s. */
 const FRESH_MS = 10_000
 const WAIT_MS = 700
-/** Without a recent answer about the apps, one is worth waiting for. */
+/** How long a request waits for app health when no recent result is cached. */
 const FIRST_WAIT_MS = 3_000
 /** Reading many thousands of pods takes seconds. */
 const APPS_MS = 20_000
 export const APPS_MAX = 1_000
-/** Per round; the oldest answers are refreshed first. */
+/** The maximum number of machines polled per round. Machines with the oldest reports go first. */
 const ASKED_MAX = 32
-/** Even in the largest cluster each machine is asked twice in this time. */
+/** When a cached report expires. This is multiplied by the number of rounds needed to poll every machine. */
 const OLD_MS = 60_000
 
 const share = z.number().min(0).max(1)
 
-/** Later releases may add fields. */
+/** A machine's health report. The schema is not strict, because later releases may add fields. */
 export const machineHealthSchema = z.object({
   load: z.number().min(0),
   memory: share,
@@ -45,7 +42,7 @@ export const machineHealthSchema = z.object({
     .array(z.object({ path: z.string().max(4_096), used: share }))
     .max(64)
     .readonly(),
-  /** In milliseconds since 1970. Null on agents, and `at` before the first one. */
+  /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
   backup: z.object({ at: z.number().nullable() }).nullable(),
 })
 export type MachineHealthReport = z.infer<typeof machineHealthSchema>
@@ -61,10 +58,11 @@ const appHealthSchema = z.object({
   isStarting: z.boolean().optional(),
   downMs: z.number().optional(),
   risk: riskSchema.nullable().optional(),
+  endpoints: endpointsSchema.optional(),
 })
 
 interface Dated<T> {
-  readonly said: T | null
+  readonly value: T | null
   readonly atMs: number
 }
 
@@ -90,7 +88,7 @@ export const HEALTH_CALL = peerCall({
   isRoutine: true,
 })
 
-const silentIn = ({ nodes }: StatusDocument): string =>
+const unreachableIds = ({ nodes }: StatusDocument): string =>
   nodes
     .filter(isUnreachableMember)
     .map(({ id }) => id)
@@ -99,24 +97,24 @@ const silentIn = ({ nodes }: StatusDocument): string =>
 export function startHealthPoller(members: ClusterCaller): HealthPoller {
   const { status } = members
   const machines = new Map<string, Dated<MachineHealthReport>>()
-  let apps: Dated<Pick<ClusterHealth, 'apps' | 'remarks'>> = { said: null, atMs: Number.NEGATIVE_INFINITY }
-  let began = { atMs: Number.NEGATIVE_INFINITY, silent: '' }
+  let apps: Dated<Pick<ClusterHealth, 'apps' | 'remarks'>> = { value: null, atMs: Number.NEGATIVE_INFINITY }
+  let began = { atMs: Number.NEGATIVE_INFINITY, unreachable: '' }
   let asking: Promise<unknown> = Promise.resolve()
   let askingApps: Promise<unknown> = Promise.resolve()
 
   const askMachine = async ({ id }: StatusNode): Promise<void> => {
-    const said = await itemFrom(members.ask, id, HEALTH_CALL, {})
-    machines.set(id, { said, atMs: performance.now() })
+    const value = await itemFrom(members.ask, id, HEALTH_CALL, {})
+    machines.set(id, { value, atMs: performance.now() })
   }
 
   const askApps = async (): Promise<void> => {
     const round = began
-    const [said, remarks] = await Promise.all([
+    const [value, remarks] = await Promise.all([
       itemsFromAnyServer(members, APPS_CALL, { brief: false }),
       itemsFromAnyServer(members, APP_WARNINGS_CALL, {}),
     ])
-    if (round.silent !== began.silent) return
-    apps = { said: { apps: said, ...(remarks?.[0] && { remarks: remarks[0] }) }, atMs: performance.now() }
+    if (round.unreachable !== began.unreachable) return
+    apps = { value: { apps: value, ...(remarks?.[0] && { remarks: remarks[0] }) }, atMs: performance.now() }
   }
 
   const askMachines = async ({ nodes }: StatusDocument): Promise<void> => {
@@ -131,10 +129,10 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
   const known = (): ClusterHealth => {
     const now = performance.now()
     const rounds = Math.max(1, Math.ceil(machines.size / ASKED_MAX))
-    const fresh = <T>({ said, atMs }: Dated<T>): T | null => (now - atMs < rounds * OLD_MS ? said : null)
+    const fresh = <T>({ value, atMs }: Dated<T>): T | null => (now - atMs < rounds * OLD_MS ? value : null)
     const heard = [...machines].flatMap(([id, one]) => {
-      const said = fresh(one)
-      return said === null ? [] : [{ id, ...said }]
+      const value = fresh(one)
+      return value === null ? [] : [{ id, ...value }]
     })
     const backups = heard.flatMap(({ backup }) => backup ?? [])
     const newest = Math.max(...backups.map(({ at }) => at ?? 0))
@@ -150,10 +148,10 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
   return {
     async look() {
       const seen = status()
-      const now = { atMs: performance.now(), silent: silentIn(seen) }
-      const isChanged = now.silent !== began.silent
-      // What was said of the apps before a machine fell silent, or came back, is no longer true.
-      if (isChanged) apps = { said: null, atMs: Number.NEGATIVE_INFINITY }
+      const now = { atMs: performance.now(), unreachable: unreachableIds(seen) }
+      const isChanged = now.unreachable !== began.unreachable
+      // Cached app health becomes invalid when a machine turns unreachable or comes back.
+      if (isChanged) apps = { value: null, atMs: Number.NEGATIVE_INFINITY }
       if (isChanged || now.atMs - began.atMs >= FRESH_MS) {
         began = now
         asking = askMachines(seen)

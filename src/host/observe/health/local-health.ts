@@ -2,11 +2,17 @@
 
 import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
-import { isUnreachableMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
+import {
+  isUnreachableMember,
+  keyOf,
+  WorkloadIndex,
+  type Workloads,
+} from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
 import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
@@ -71,7 +77,11 @@ export function localHealth({
     async apps(isBrief) {
       const isQuiet = isBrief && !own.status().nodes.some(isUnreachableMember)
       const read = await (isQuiet ? withApi(own, (api) => readWorkloads(api, true)) : readAll())
-      return judgeApps(indexOf(read), Date.now()).slice(0, APPS_MAX)
+      const index = indexOf(read)
+      const apps = judgeApps(index, Date.now()).slice(0, APPS_MAX)
+      if (isBrief) return apps
+      const endpoints = endpointsOf(index, own.status().cluster.address?.address)
+      return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
     },
     async remarks() {
       const index = indexOf(await readAll())

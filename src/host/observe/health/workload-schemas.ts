@@ -145,18 +145,33 @@ export const appNodeSchema = nodeSchema.transform(({ metadata, spec, status }) =
   }
 })
 
+/** Parses the status of a Service or Ingress into the IPs or host names that its load balancer has assigned. */
+const assignedAddresses = section({
+  loadBalancer: section({ ingress: listOf(z.object({ ip: text, hostname: text })) }),
+}).transform(({ loadBalancer }) => loadBalancer.ingress.map(({ ip, hostname }) => ip || hostname || ''))
+
 export const serviceSchema: z.ZodType<AppService> = z
   .object({
     metadata: metadataSchema,
-    spec: section({ type: text, selector: stringMap, externalTrafficPolicy: text }),
-    status: section({ loadBalancer: section({ ingress: listOf(z.unknown()) }) }),
+    spec: section({
+      type: text,
+      selector: stringMap,
+      externalTrafficPolicy: text,
+      ports: listOf(z.object({ port: z.number(), protocol: text, name: text, appProtocol: text })),
+    }),
+    status: assignedAddresses,
   })
   .transform(({ metadata, spec, status }) => ({
     ...identityOf(metadata),
     type: spec.type ?? 'ClusterIP',
     selector: spec.selector,
     isLocal: spec.externalTrafficPolicy === 'Local',
-    hasAddress: status.loadBalancer.ingress.length > 0,
+    addresses: status,
+    ports: spec.ports.map(({ port, protocol, name, appProtocol }) => ({
+      port,
+      protocol: protocol ?? 'TCP',
+      label: appProtocol ?? name ?? '',
+    })),
   }))
 
 const backend = section({ service: section({ name: text }) })
@@ -167,17 +182,33 @@ export const ingressSchema: z.ZodType<AppIngress> = z
     spec: section({
       ingressClassName: text,
       defaultBackend: backend,
-      rules: listOf(z.object({ http: section({ paths: listOf(z.object({ backend })) }) })),
+      tls: listOf(z.object({ hosts: listOf(z.string()) })),
+      rules: listOf(
+        z.object({ host: text, http: section({ paths: listOf(z.object({ path: text, backend })) }) }),
+      ),
     }),
+    status: assignedAddresses,
   })
-  .transform(({ metadata, spec }) => ({
-    ...identityOf(metadata),
-    className: spec.ingressClassName ?? metadata.annotations['kubernetes.io/ingress.class'] ?? null,
-    services: [
-      spec.defaultBackend,
-      ...spec.rules.flatMap(({ http }) => http.paths.map((path) => path.backend)),
-    ].flatMap(({ service }) => service.name ?? []),
-  }))
+  .transform(({ metadata, spec, status }) => {
+    const hasTls = (host: string): boolean =>
+      metadata.annotations['traefik.ingress.kubernetes.io/router.tls'] === 'true' ||
+      spec.tls.some(
+        ({ hosts }) =>
+          hosts.length === 0 || hosts.includes(host) || hosts.includes(host.replace(/^[^.]+/, '*')),
+      )
+    const paths = spec.rules.flatMap(({ host, http }) => http.paths.map((path) => ({ host, ...path })))
+    return {
+      ...identityOf(metadata),
+      className: spec.ingressClassName ?? metadata.annotations['kubernetes.io/ingress.class'] ?? null,
+      addresses: status,
+      routes: [{ host: null, path: null, backend: spec.defaultBackend }, ...paths].flatMap(
+        ({ host, path, backend: { service } }) =>
+          service.name
+            ? { service: service.name, host: host || null, path: path || '/', hasTls: hasTls(host ?? '') }
+            : [],
+      ),
+    }
+  })
 
 export const ingressClassSchema: z.ZodType<IngressClass> = z
   .object({ metadata: metadataSchema, spec: section({ controller: text }) })

@@ -1,0 +1,45 @@
+/** Derives the URLs and ports at which clients reach each app, from Ingresses and LoadBalancer Services. */
+import { ENDPOINT_LENGTH_MAX, ENDPOINTS_MAX } from '../health.ts'
+import { balancedByK3s } from './unanswered.ts'
+import { type AppService, fullName, keyOf, type WorkloadIndex } from './workloads.ts'
+
+/** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */
+export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefined): Map<string, string[]> {
+  const { services, ingresses } = index.read
+  // k3s' load balancer reports machine addresses, but also serves a shared IPv4 address, which survives a failover.
+  const machineAddresses = new Set(
+    services.filter(balancedByK3s(index)).flatMap(({ addresses }) => addresses),
+  )
+  const hostOf = ([address]: readonly string[]): string | undefined => {
+    if (machineAddresses.has(address ?? '') && sharedAddress?.includes(':') === false) return sharedAddress
+    return address?.includes(':') ? `[${address}]` : address
+  }
+  const endpoints = new Map<string, string[]>()
+  const add = (service: AppService, endpoint: string): void => {
+    if (endpoint.length > ENDPOINT_LENGTH_MAX) return
+    for (const key of index.behind(service).map(keyOf))
+      endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
+  }
+  const servicesByName = new Map(services.map((service) => [fullName(service), service]))
+  for (const { namespace, routes, addresses } of ingresses) {
+    for (const route of routes) {
+      const service = servicesByName.get(fullName({ namespace, name: route.service }))
+      const host = route.host ?? hostOf(addresses)
+      if (service && host) add(service, `${route.hasTls ? 'https' : 'http'}://${host}${route.path}`)
+    }
+  }
+  for (const service of services.filter(({ type }) => type === 'LoadBalancer')) {
+    const host = hostOf(service.addresses)
+    if (host) for (const port of service.ports) add(service, portEndpoint(host, port))
+  }
+  return endpoints
+}
+
+/** Returns a URL if the port's name, `appProtocol` or number indicates HTTP, and otherwise `HOST:PORT/PROTOCOL`. */
+function portEndpoint(host: string, { port, protocol, label }: AppService['ports'][number]): string {
+  if (protocol === 'TCP' && (/^(https|websecure)\b/.test(label) || [443, 8443].includes(port)))
+    return `https://${host}${port === 443 ? '' : `:${port}`}/`
+  if (protocol === 'TCP' && (/^(http|web)\b/.test(label) || [80, 8080].includes(port)))
+    return `http://${host}${port === 80 ? '' : `:${port}`}/`
+  return `${host}:${port}/${protocol}`
+}

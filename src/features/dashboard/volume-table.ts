@@ -1,0 +1,36 @@
+/** Renders each volume's latest backup and latest off-site copy. */
+import { html } from 'hono/html'
+import { durationText } from '../../host/api/status-text.ts'
+import type { ListedVolume, Listing } from '../volumes/core/listing.ts'
+import { type Html, withCode } from './markup.ts'
+
+const NEVER = html`<strong class="bad">never</strong>`
+const UNKNOWN = html`<span class="warn">unknown</span>`
+
+/** @param listing null if the daemon could not list the volumes */
+export function volumeTable(listing: Listing | null, now: Date): Html {
+  if (listing === null)
+    return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
+  const ago = (at: number): Html => html`${durationText(now.getTime() - at)} ago`
+  const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
+    // Daemons up to 0.3.0 do not report this field.
+    if (offSite === undefined) return UNKNOWN
+    if (offSite !== null) return html`${ago(offSite.at)} <small>${offSite.place}</small>`
+    // The first place is the backup server. A copy elsewhere may be damaged, or lack the app's datastore backup.
+    return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
+  }
+  const rows = listing.volumes.map((volume) => {
+    const { claim, machine, isScheduled, backup, problems } = volume
+    const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}
+${problems.map(({ message }) => html`<p class="warn">${withCode(message)}</p>`)}`
+    return row(claim, note, backup === null ? NEVER : ago(backup.at), offSiteCopy(volume))
+  })
+  const unmanaged = listing.unsaved.map(({ name, why }) =>
+    row(name, withCode(why), html`not by muster`, UNKNOWN),
+  )
+  return html`<table><thead><tr><th scope="col">volume</th><th scope="col">last backup</th><th scope="col">last off-site copy</th></tr></thead>
+<tbody>${rows}${unmanaged}</tbody></table>`
+}
+
+const row = (name: string, note: Html, backup: Html, offSite: Html): Html =>
+  html`<tr><th scope="row">${name} <div class="note">${note}</div></th><td data-name="backup">${backup}</td><td data-name="off site">${offSite}</td></tr>`

@@ -1,0 +1,70 @@
+import { expect, it } from 'vitest'
+import { endpointsOf } from '../../../../src/core/status/apps/endpoints.ts'
+import { indexOf, type Lists, named, service, workload } from './kubernetes.ts'
+
+const SHARED = '192.0.2.10'
+const assigned = (ip: string) => ({ loadBalancer: { ingress: [{ ip }] } })
+const balancer = (ip: string, ...ports: object[]) =>
+  service('till', { type: 'LoadBalancer', ports }, assigned(ip))
+const rule = (host?: string, path?: string, name = 'till') => ({
+  host,
+  http: { paths: [{ path, backend: { service: { name } } }] },
+})
+const ingresses = (spec: object, status = {}) => [{ metadata: named('till'), spec, status }]
+
+async function endpoints(lists: Lists, shared?: string): Promise<string[] | undefined> {
+  const index = await indexOf({ deployments: [workload('till')], services: [service('till')], ...lists })
+  return endpointsOf(index, shared).get('shop/till Deployment')
+}
+
+it('builds a URL for each Ingress rule of the app, with HTTPS where a certificate covers the host', async () => {
+  const rules = [
+    rule('a.example', '/pay'),
+    rule('b.shop.example'),
+    rule('c.example'),
+    rule('c.example', '/'),
+    rule('d.example', '/', 'other'),
+    rule(),
+  ]
+  const tls = [{ hosts: ['a.example', '*.shop.example'] }]
+  expect(await endpoints({ ingresses: ingresses({ rules, tls }) })).toEqual([
+    'https://a.example/pay',
+    'https://b.shop.example/',
+    'http://c.example/',
+  ])
+})
+
+it.each([
+  [SHARED, SHARED],
+  [undefined, '192.0.2.11'],
+  ['2001:db8::10', '192.0.2.11'],
+])('with k3s’ load balancer and the shared address %s, links to %s', async (shared, host) => {
+  const labels = {
+    'svccontroller.k3s.cattle.io/svcnamespace': 'shop',
+    'svccontroller.k3s.cattle.io/svcname': 'till',
+  }
+  const lists = {
+    daemonsets: [{ metadata: named('svclb-till'), spec: { template: { metadata: { labels } } } }],
+    services: [balancer('192.0.2.11', { port: 8080 })],
+    ingresses: ingresses({ rules: [rule()] }, assigned('192.0.2.11')),
+  }
+  expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
+})
+
+it('keeps the address of another load balancer, and builds URLs only for HTTP ports', async () => {
+  const ports = [{ port: 443 }, { port: 8123, name: 'http' }, { port: 5432 }, { port: 443, protocol: 'UDP' }]
+  expect(await endpoints({ services: [balancer('2001:db8::5', ...ports)] }, SHARED)).toEqual([
+    'https://[2001:db8::5]/',
+    'http://[2001:db8::5]:8123/',
+    '[2001:db8::5]:5432/TCP',
+    '[2001:db8::5]:443/UDP',
+  ])
+})
+
+it('limits the length and number of endpoints, so that peers accept the health report', async () => {
+  const paths = ['x'.repeat(600), ...'abcdefghij']
+  const rules = paths.map((path) => rule('a.example', `/${path}`))
+  expect(await endpoints({ ingresses: ingresses({ rules }) })).toEqual(
+    paths.slice(1, 9).map((path) => `http://a.example/${path}`),
+  )
+})
