@@ -22,9 +22,10 @@ h1:not(.name)::first-letter { text-transform: uppercase; }
 .verdict { font-size: clamp(1.8rem, 5.5vw, 3rem); font-weight: 700; line-height: 1.15; margin: .5rem 0 1rem; text-wrap: balance; overflow-wrap: anywhere; }
 .verdict span { display: inline-block; max-width: 100%; }
 .verdict.warn { color: var(--warn); } .verdict.bad { color: var(--bad); }
-.facts { list-style: none; display: flex; flex-wrap: wrap; gap: .75rem 2.5rem; padding: 0; margin: 1rem 0; color: var(--faint); }
-.facts strong { display: block; white-space: nowrap; font-size: 1.5rem; line-height: 1.2; color: var(--ink); font-variant-numeric: tabular-nums; }
-.apps { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(17rem, 100%), 1fr)); gap: 0 1rem; }
+.facts { list-style: none; display: grid; grid-template-columns: repeat(4, 1fr); gap: .6rem 1rem; font-size: .85rem; padding: 0; margin: 1rem 0; color: var(--faint); }
+.facts strong { display: block; font-size: clamp(1rem, 2.4vw, 1.4rem); line-height: 1.2; color: var(--ink); font-variant-numeric: tabular-nums; }
+.apps { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(17rem, 100%), 1fr)); gap: 0 1rem; align-items: start; }
+.apps p { font-size: .9rem; }
 .note { font-size: .85rem; color: var(--faint); font-weight: normal; }
 #volumes thead th:first-child { width: 48%; } #volumes td { min-width: 8rem; } #volumes small { display: block; overflow-wrap: anywhere; }
 .meter { display: flex; align-items: center; gap: .5rem; white-space: nowrap; }
@@ -55,7 +56,8 @@ button { padding: .5rem 1.2rem; font-weight: bold; }
 form label { display: block; margin: .75rem 0; } form small { display: block; }
 input:not([type=checkbox]) { display: block; font: inherit; width: 100%; max-width: 40rem; padding: .4rem; color: inherit; background: var(--ground); border: 1px solid var(--faint); border-radius: .3rem; }
 code { font-size: .9em; }
-pre { white-space: pre-wrap; margin: .5rem 0; }
+pre { font: inherit; white-space: pre-wrap; margin: .5rem 0; border-left: .3rem solid var(--warn); padding-left: .75rem; }
+dd { margin: 0; font-weight: bold; } #history ol { list-style: none; padding: 0; }
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }
 #offline { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
@@ -68,6 +70,7 @@ summary { cursor: pointer; } th summary { color: var(--faint); font-weight: norm
   td:empty { display: none; } td[data-name]::before { content: attr(data-name) " "; color: var(--faint); }
   td:has(.meter), td.unknown { order: 1; } td:has(.meter) { flex: 1 0 25%; } .meter progress { width: 2.5rem; flex: 1; }
   svg text { font-size: 20px; }
+  .facts { grid-template-columns: 1fr 1fr; } .actions { font-size: .85rem; } #volumes td { flex: 1 0 100%; }
 }
 `
 

@@ -248,12 +248,12 @@ ${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? 
 
 /** Lists all unhealthy apps first, then apps with endpoints, then the remaining apps. */
 function appList(apps: readonly AppHealth[]): Html {
-  const rank = (app: AppHealth): number => (isUp(app) ? (app.endpoints ? 1 : 2) : 0)
+  const rank = (app: AppHealth): number => (isUp(app) ? (app.endpoints ? 2 : 3) : isDown(app) ? 0 : 1)
   const shown = apps
     .toSorted(
       (a, b) => rank(a) - rank(b) || compareText(a.name, b.name) || compareText(a.namespace, b.namespace),
     )
-    .filter((app, at) => at < APPS_SHOWN || rank(app) < 2)
+    .filter((app, at) => at < APPS_SHOWN || rank(app) < 3)
   return html`<ul class="cards apps">${shown.map(appCard)}</ul>
 ${apps.length > shown.length ? html`<p><small>and ${apps.length - shown.length} more that are up</small></p>` : ''}`
 }

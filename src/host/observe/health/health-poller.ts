@@ -24,7 +24,7 @@ const FRESH_MS = 10_000
 const WAIT_MS = 700
 /** How long a request waits for app health when no recent result is cached. */
 const FIRST_WAIT_MS = 3_000
-/** Reading many thousands of pods takes seconds. */
+/** The timeout for app health, which takes seconds to compute in a cluster with thousands of pods. */
 const APPS_MS = 20_000
 export const APPS_MAX = 1_000
 /** The maximum number of machines polled per round. Machines with the oldest reports go first. */
