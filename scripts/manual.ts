@@ -1,4 +1,4 @@
-/** Manual pages, and scripts by which shells complete command lines. Both are made from the help of the verbs. */
+/** Generates the man pages and shell completion scripts from the CLI's help. */
 import { gzipSync } from 'node:zlib'
 import type { Command } from 'commander'
 import packageJson from '../package.json' with { type: 'json' }
@@ -9,12 +9,12 @@ import { fishScript } from '../src/cli/completion/fish.ts'
 import { processIo } from '../src/cli/terminal/io.ts'
 
 export interface Made {
-  /** Below the prefix. */
+  /** The path relative to the installation prefix. */
   readonly path: string
   readonly bytes: string | Uint8Array
 }
 
-/** Columns of a page, of which man takes some for its margin. */
+/** The line width of the help text in a man page. */
 const COLUMNS = 80
 
 const written: string[] = []
@@ -22,9 +22,9 @@ const output = { columns: COLUMNS, write: (text: string) => written.push(text) }
 const io = { ...processIo(), stdout: output, stderr: output }
 const program = await wholeCommand(packageJson.version, io)
 
-/** @param prefix decides where zsh looks */
+/** Returns the files to install. The installation prefix determines the directory for zsh completions. */
 export function manualFiles(prefix: string): Made[] {
-  const verbs = subcommandsOf(program)
+  const commands = subcommandsOf(program)
   const zsh = prefix === '/usr' ? 'vendor-completions' : 'site-functions'
   return [
     ...allHelp().map(({ path, about, help }) => {
@@ -34,9 +34,9 @@ export function manualFiles(prefix: string): Made[] {
         bytes: gzipSync(pageOf(name, about, help), { level: 9 }),
       }
     }),
-    { path: 'share/bash-completion/completions/muster', bytes: bashScript(verbs) },
-    { path: `share/zsh/${zsh}/_muster`, bytes: zshScript(verbs) },
-    { path: 'share/fish/vendor_completions.d/muster.fish', bytes: fishScript(verbs) },
+    { path: 'share/bash-completion/completions/muster', bytes: bashScript(commands) },
+    { path: `share/zsh/${zsh}/_muster`, bytes: zshScript(commands) },
+    { path: 'share/fish/vendor_completions.d/muster.fish', bytes: fishScript(commands) },
   ]
 }
 
@@ -48,7 +48,7 @@ function helpOf(path: string): string {
     .split(' ')
     .slice(1)
     .reduce<Command | undefined>(
-      (group, word) => group?.commands.find((verb) => verb.name() === word),
+      (group, word) => group?.commands.find((command) => command.name() === word),
       program,
     )
   written.length = 0
@@ -56,13 +56,13 @@ function helpOf(path: string): string {
   return written.join('')
 }
 
-/** Each line stays as it is: the help has its own columns. `Options:` and the like begin a section of the page. */
+/** Converts a help text to roff and preserves its line breaks. A heading such as `Options:` starts a section. */
 export function pageOf(name: string, about: string, help: string): string {
   const [usage = '', ...lines] = help.trimEnd().split('\n')
   let section = 'DESCRIPTION'
   const body = lines.map((line) => {
-    const heading = /^([A-Z][a-z]+):$/.exec(line)?.[1]?.toUpperCase()
-    // What the help says below its lists is no part of them.
+    const heading = /^([A-Z][a-z]+|[A-Z][a-z ]+ commands):$/.exec(line)?.[1]?.toUpperCase()
+    // Unindented text after a list of options or commands goes into the NOTES section.
     const next = heading ?? (/^\S/.test(line) && section !== 'DESCRIPTION' ? 'NOTES' : section)
     const begins = next === section ? '' : `.fi\n.SH ${next}\n.nf\n`
     section = next

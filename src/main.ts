@@ -1,16 +1,16 @@
 /**
- * The program: the command, whose verb `up` is the daemon. The two share no file of the bundle (scripts/bundle.ts). What a
- * node is made of stands in host/daemon.ts.
+ * The entry point. `muster up` loads the daemon (host/daemon.ts), and all other commands load the CLI. The two are
+ * bundled separately (scripts/bundle.ts).
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net'
 import manifest from '../package.json' with { type: 'json' }
 import { fromSubcommandOn } from './cli/framework/argv.ts'
 
-// Of a name with IPv4 and IPv6 Node gives up each address after 250 ms. Over a satellite, or between continents, none
-// has answered by then, and the name was never reached.
+// For dual-stack hosts, Node abandons each connection attempt after 250 ms by default. That is too short for satellite
+// and intercontinental links.
 setDefaultAutoSelectFamilyAttemptTimeout(2_000)
 
-// scripts/bundle.ts writes the commit in here; in a checkout scripts/muster sets it.
+// scripts/bundle.ts inlines the commit at build time. In a checkout, scripts/muster sets the variable.
 const commit = process.env.MUSTER_COMMIT
 const build = commit ? `${manifest.version}+${commit}` : manifest.version
 

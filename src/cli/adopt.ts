@@ -1,3 +1,5 @@
+/** Implements `muster adopt`, which accepts a disk that was moved to other hardware. */
+
 import type { Command } from 'commander'
 import {
   type Context,
@@ -7,19 +9,21 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { plain } from './terminal/plain.ts'
 
 const HELP = `
-Only for a disk that was moved into this machine. If it was copied, run \`muster reset\` on the copy. Otherwise two
-machines have the same identity.
+Use this command only if the disk was moved. If the disk was cloned, run \`muster reset\` on the clone instead, because
+two machines must not share an identity.
 
-Exit codes: 0 done, 1 there is nothing to adopt or it failed, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 failure or nothing to adopt, 2 usage error, 3 daemon unreachable. JSON output:
 {"ok": true, "message"}.`
 
 export function addAdopt(program: Command, context: Context): void {
   withSocket(withJson(program.command('adopt')))
+    .helpGroup(HELP_GROUPS.repair)
     .summary('accept a disk that was moved into this machine')
-    .description('Unblocks a node whose disk was moved here from another machine on purpose.')
+    .description('Unblocks a node whose disk was intentionally moved from another machine.')
     .addHelpText('after', HELP)
     .action((options: JsonOption & SocketOption) => adopt(options, context))
 }

@@ -1,3 +1,5 @@
+/** Implements `muster boot`, which confirms a successful boot or repairs an unbootable system. */
+
 import { mkdir, writeFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { errorText } from '../core/base/error-text.ts'
@@ -7,32 +9,35 @@ import { readStandIn } from '../host/os/boots/stand-in.ts'
 import { KairosEngine } from '../host/os/engines/kairos/engine.ts'
 import { installedSlots } from '../host/os/engines/kairos/installed.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { SCREEN_COLUMNS, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
-Only in the recovery system, which is a copy of the last system that proved healthy on this machine. The cloud-config and all
-data stay. Run \`reboot\` afterwards. If an upgrade could not renew recovery, this brings back an older system, with its
-older Kubernetes.
+Run this command in the recovery system, then run \`reboot\`. The cloud-config and all data are kept.
 
-Exit codes: 0 done, 1 it failed or you said no, 2 wrong usage, or no terminal and no --yes. With --json {"ok": true, "slot"}.`
+The recovery system is a copy of the last system that was healthy on this machine. If an upgrade failed to update that
+copy, this command restores an older system with an older Kubernetes version.
+
+Exit codes: 0 success, 1 failed or cancelled, 2 usage error, or no terminal and no --yes. JSON output: {"ok": true, "slot"}.`
 
 export function addBoot(program: Command, context: Context): void {
   const boot = program
     .command('boot')
-    .summary('mend a machine whose system does not start')
-    .description('Mends a machine that boots from slots. See docs/boot-failures.md.')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('repair a machine whose operating system does not boot')
+    .description('Repairs a machine that boots from A/B slots. See docs/boot-failures.md.')
   withJson(boot.command('restore'))
-    .summary('in recovery: write the system anew, and keep the data')
-    .description('Writes the recovery system over the system that does not start.')
-    .option('--yes', 'do not ask')
+    .summary('reinstall the operating system from the recovery system, keeping all data')
+    .description('Overwrites the unbootable system with a copy of the recovery system.')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((options: RestoreOptions) => restore(options, context))
   boot
     .command('up', { hidden: true })
-    .summary('tell the boot loader that this boot came up')
+    .summary('mark the current boot as successful')
     .description(
-      'Tells the boot loader that this boot came up. muster-boot.service runs it, before the daemon.',
+      'Tells the boot loader that the current boot succeeded. muster-boot.service runs this command before the daemon starts.',
     )
     .action(() => up(context))
 }
@@ -50,15 +55,15 @@ async function restore(options: RestoreOptions, context: Context): Promise<void>
   }
   const slot = await (await slots()).restore()
   if (options.json) context.printJson({ ok: true, slot })
-  else context.print(`the ${slot} system is written anew: run \`reboot\``)
+  else context.print(`the ${slot} system was reinstalled: run \`reboot\``)
 }
 
-/** It never fails, because the machine would reboot, and this one runs. */
+/** Marks the boot as successful. Errors are only printed, because failing would reboot a working machine. */
 async function up({ print }: Context): Promise<void> {
   const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
   const standIn = readStandIn('/')
   if (standIn !== null) print(standIn.message)
-  // Without the note that this was the one more try, the machine would try for ever.
+  // Reboot only if the retry was recorded. Otherwise the machine would be stuck in a reboot loop.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
     .catch(warn('the boot loader could not be told that this machine came up'))
@@ -66,10 +71,11 @@ async function up({ print }: Context): Promise<void> {
     print('rebooting, to try the system once more')
     if ((await runProgram('systemctl', ['reboot'])).ok) return
   }
-  if (standIn?.code === 'boot.recovery') await show(standIn).catch(warn('the screen cannot say why'))
+  if (standIn?.code === 'boot.recovery')
+    await show(standIn).catch(warn('cannot show the recovery notice on the console'))
 }
 
-/** Above the login prompt, and after a login. It shows even where the daemon has no configuration. */
+/** Shows the recovery notice above the login prompt and in the MOTD. This works without the daemon. */
 async function show({ message, hint }: StandIn): Promise<void> {
   const lines = [
     ...wrapped('RECOVERY: ', message, SCREEN_COLUMNS),

@@ -1,3 +1,5 @@
+/** Implements the hidden `muster cloud-config`, which applies the cloud-config during boot. */
+
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
@@ -12,17 +14,20 @@ import { readLinks } from './network-interfaces.ts'
 export function addCloudConfig(program: Command, context: Context): void {
   program
     .command('cloud-config', { hidden: true })
-    .summary('hand the cloud-config to netplan and cloud-init')
+    .summary('pass the cloud-config to netplan and cloud-init')
     .description(
-      'Writes this machine’s part of /oem/90_custom.yaml where netplan and cloud-init read it. The system of `muster image build` runs this at each boot.',
+      'Generates this machine’s netplan and cloud-init files from /oem/90_custom.yaml. Images from `muster image build` run this command at every boot.',
     )
-    .option('--network', 'only the network, for a card that has just appeared')
-    .option('--last-network', 'take the network of the last boot, because netplan refuses this one')
+    .option('--network', 'apply only the network configuration, for a hot-plugged network interface')
+    .option(
+      '--last-network',
+      'reuse the network configuration of the last boot, after netplan rejected the new one',
+    )
     .action(async ({ network, lastNetwork }: { readonly network?: true; readonly lastNetwork?: true }) => {
       if (!appliesCloudConfig('/'))
         throw new UsageError(
-          'this is a step in the boot of the system that `muster image build` makes',
-          'that command also checks a cloud-config, before it begins',
+          'this command only runs during the boot of an image from `muster image build`',
+          'to validate a cloud-config, run `muster config check FILE`',
         )
       const machine = {
         root: '/',
@@ -31,8 +36,8 @@ export function addCloudConfig(program: Command, context: Context): void {
         isKnown: () => existsSync(join(stateDirectory(context), 'identity')),
       }
       if (network) return applyNetwork(machine)
-      const faults = applyCloudConfig(machine)
-      if (faults.length > 0) throw new ConfigError(faults)
+      const issues = applyCloudConfig(machine)
+      if (issues.length > 0) throw new ConfigError(issues)
     })
 }
 
@@ -41,7 +46,7 @@ function stateDirectory({ io }: Context): string {
   try {
     return readConfig(inputs).stateDirectory
   } catch {
-    // The daemon will say what is wrong with its configuration.
+    // The daemon reports configuration errors when it starts.
     return stateDirectoryOf(inputs)
   }
 }

@@ -1,4 +1,4 @@
-/** The command `muster` with all its verbs: thin clients of the daemon, except `up`, which is the daemon. */
+/** Lists the base commands of the CLI. `up` runs the daemon, and most other commands are its clients. */
 
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'
@@ -7,7 +7,7 @@ import { contextOf } from './framework/context.ts'
 import { type CommandLoaders, programOf, runCli } from './framework/program.ts'
 import { type Io, processIo } from './terminal/io.ts'
 
-/** In the order of the help. */
+/** Within a help group, the commands appear in this order. */
 const COMMANDS: CommandLoaders = {
   up: async () => (await import('./up.ts')).addUp,
   status: async () => (await import('./status/status.ts')).addStatus,
@@ -47,7 +47,7 @@ const COMMANDS: CommandLoaders = {
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
   runCli(COMMANDS, argv, version, io, connectTo, CLI_FEATURES)
 
-/** For completion scripts and manual pages. */
+/** Builds the full command tree, from which completion scripts and man pages are generated. */
 export const wholeCommand = (version: string, io: Io): Promise<Command> =>
   programOf(
     contextOf(io, version, connectTo, () => undefined, CLI_FEATURES),

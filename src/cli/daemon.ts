@@ -1,19 +1,19 @@
-/** `muster up` alone: the daemon does not keep the other verbs in memory. */
+/** Runs `muster up` without loading the other commands, to save memory in the daemon. */
 import { runCli } from './framework/program.ts'
 import { processIo } from './terminal/io.ts'
 
-/** The last lines of output have left by then. */
+/** The delay before a forced exit, which lets the remaining output flush. */
 const EXIT_MS = 200
 
 export async function runCommand(argv: readonly string[], version: string): Promise<number> {
-  const verbs = { up: async () => (await import('./up.ts')).addUp }
-  const code = await runCli(verbs, argv, version, processIo(), asksNobody, [])
-  // A child or a socket that is left would keep the process, and systemd would call it running. What is
-  // meant to outlive the daemon, such as k3s or a command of `run --all`, is detached and goes on.
+  const loaders = { up: async () => (await import('./up.ts')).addUp }
+  const code = await runCli(loaders, argv, version, processIo(), noClient, [])
+  // A leftover child process or socket would keep the process alive, and systemd would consider it running. Processes
+  // that must outlive the daemon, such as k3s, are detached and keep running.
   setTimeout(() => process.exit(code), EXIT_MS).unref()
   return code
 }
 
-function asksNobody(): never {
-  throw new Error('`muster up` asks no daemon')
+function noClient(): never {
+  throw new Error('`muster up` has no daemon client')
 }

@@ -1,3 +1,5 @@
+/** Implements `muster doctor`, which checks this machine and its connections. */
+
 import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
@@ -26,28 +28,30 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { EXIT } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { plainly } from './terminal/plain.ts'
 import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
-It checks the configuration, the token, programs, kernel, clock, watchdog, address ranges, ports and the disk, and whether the
-machines of \`discovery.peers\` and \`discovery.rendezvous\` answer. If the daemon runs, it also checks the path to each
-other machine in both directions, their clocks, and the cluster.
+The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports and disk,
+and whether the hosts in \`discovery.peers\` and \`discovery.rendezvous\` are reachable. If the daemon is running, they
+also cover the cluster, the other machines' clocks, and the network path to and from each machine.
 
-Exit codes: 0 no errors, 1 there are errors, 2 wrong usage. With --json {"ok", "checks": [{"name", "about",
+Exit codes: 0 no errors, 1 there are errors, 2 usage error. JSON output: {"ok", "checks": [{"name", "about",
 "problems": [{"code", "severity", "message", "hint"}]}]}.
 
 Examples:
   muster doctor
   muster doctor --config new.yaml && muster up --config new.yaml`
 
-/** The mesh outlives the daemon, and uses its ports. */
+/** Whether the mesh interface exists. It outlives the daemon and keeps its ports in use. */
 const hasMesh = ({ interfaceName }: NodeConfig): boolean => existsSync(join('/sys/class/net', interfaceName))
 
 export function addDoctor(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('doctor'))))
-    .summary('check this machine, and say how to fix what is wrong')
-    .description('Checks this machine, and says how to fix what is wrong.')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('check this machine and suggest fixes')
+    .description('Checks this machine for problems, and suggests a fix for each.')
     .addHelpText('after', HELP)
     .action((options: ConfigOption & JsonOption & SocketOption) => doctor(options, context))
 }
@@ -58,7 +62,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
     .connect(options)
     .status()
     .catch((error: unknown) => {
-      // With --socket the user means that daemon.
+      // An unreachable daemon is an error only if the user named it with --socket.
       if (error instanceof NoDaemonError && options.socket === undefined) return null
       throw error
     })
@@ -77,7 +81,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
             : []),
           ...(await checkEnvironment({
             cluster: config.settings.cluster,
-            // The daemon reports the paths itself.
+            // A running daemon already reports whether its peers are reachable.
             peers: status === null ? config.discovery.peers : [],
           })),
           ...(await checkRendezvous(config.discovery)),
@@ -85,15 +89,15 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
   const isItsFile = status !== null && options.socket === undefined
   const unread = isItsFile && config !== null ? changedFilesCheck(config) : []
   const checks = [...checked, ...unread, ...machine, ...(status === null ? [] : clusterChecks(status))]
-  const isWell = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
-  if (options.json) printJson({ ok: isWell, checks })
+  const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
+  if (options.json) printJson({ ok: isOk, checks })
   else
     print(
       plainly(checks)
         .flatMap((check) => linesOf(check, terminal))
         .join('\n'),
     )
-  if (!isWell) end(EXIT.failed)
+  if (!isOk) end(EXIT.failed)
 }
 
 function configuration(
@@ -108,15 +112,15 @@ function configuration(
     return { config, checked: [{ name, about: config.sources.join(', '), problems }] }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const problems = error.faults.map((fault): HostProblem => {
-      const message = [locationText(fault), fault.message].filter((part) => part !== '').join(': ')
-      return { code: 'config.fault', severity: 'error', message, hint: fault.hint }
+    const problems = error.faults.map((issue): HostProblem => {
+      const message = [locationText(issue), issue.message].filter((part) => part !== '').join(': ')
+      return { code: 'config.fault', severity: 'error', message, hint: issue.hint }
     })
     return { config: null, checked: [{ name, about: '', problems }] }
   }
 }
 
-/** The socket is as old as the daemon's reading of its files. */
+/** Reports configuration files that changed after the daemon started. The socket's mtime gives the start time. */
 function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
   const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
   const startedAt = changedAt(socketPath)
@@ -133,13 +137,13 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
 
 const isOfToken = (code: string): boolean => code.includes('token')
 
-/** Never the token itself. */
+/** Describes the token without revealing its secret. */
 function tokenCheck({ token, settings, warnings }: NodeConfig): CheckResult {
   const { network, expect } = settings
   const pin = token.pin === null ? '' : `, pinned to cluster ${token.pin.slice(0, 12)}`
   return {
     name: 'token',
-    about: `network ${network}, ${expect} machine${expect === 1 ? '' : 's'} on the first day${pin}`,
+    about: `network ${network}, ${expect} machine${expect === 1 ? '' : 's'} expected${pin}`,
     problems: warnings.filter(({ code }) => isOfToken(code)),
   }
 }
@@ -153,27 +157,27 @@ const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise
     }),
   )
 
-/** Problems of the path to one machine go under that machine, the rest under the cluster. */
+/** Groups the cluster's problems: one check for the path to each machine, and one for everything else. */
 function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResult[] {
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
-  const ways = others.map((node): CheckResult => {
+  const paths = others.map((node): CheckResult => {
     const { name, path, alive } = node
-    const isIts = ({ code, message }: ReportedProblem): boolean =>
+    const concernsNode = ({ code, message }: ReportedProblem): boolean =>
       code.endsWith(`.${name}`) || (/^(firewall|mesh)\./.test(code) && wordsOf(message).includes(name))
     const about = !alive
-      ? stageText(node) || 'silent'
+      ? stageText(node) || 'unreachable'
       : node.relay === undefined
-        ? WAYS[path]
+        ? PATH_DESCRIPTIONS[path]
         : pathText(node)
-    return { name: `way to ${name}`, about, problems: problems.filter(isIts) }
+    return { name: `way to ${name}`, about, problems: problems.filter(concernsNode) }
   })
-  const rest = problems.filter((problem) => !ways.some((way) => way.problems.includes(problem)))
-  return [...ways, { name: 'cluster', about: cluster.state, problems: rest }]
+  const rest = problems.filter((problem) => !paths.some((check) => check.problems.includes(problem)))
+  return [...paths, { name: 'cluster', about: cluster.state, problems: rest }]
 }
 
 const wordsOf = (text: string): string[] => text.split(/[\s,:]+/)
 
-const WAYS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = {
+const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = {
   self: '',
   direct: 'direct, by UDP in both directions',
   relayed: 'through another machine, because UDP does not pass directly',
@@ -181,8 +185,8 @@ const WAYS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = 
 }
 
 function linesOf({ name, about, problems }: CheckResult, terminal: Terminal): string[] {
-  const isWell = !problems.some(({ severity }) => severity === 'error')
-  const head = `${isWell ? terminal.good('ok') : terminal.bad('no')}  ${name}`
+  const isOk = !problems.some(({ severity }) => severity === 'error')
+  const head = `${isOk ? terminal.good('ok') : terminal.bad('no')}  ${name}`
   return [
     about === '' ? head : `${head}: ${about}`,
     ...problems.flatMap(({ severity, message, hint }) => {

@@ -1,3 +1,5 @@
+/** Implements `muster history`. */
+
 import type { Command } from 'commander'
 import { HISTORY_MAX } from '../core/plan/plan.ts'
 import type { HistoryEntry } from '../core/status/status.ts'
@@ -8,20 +10,22 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { plainly } from './terminal/plain.ts'
 import { table } from './terminal/table.ts'
 
 const HELP = `
-It has the last ${HISTORY_MAX} changes. \`muster events\` keeps the important ones for longer.
+The history contains the last ${HISTORY_MAX} changes. \`muster events\` keeps important changes for longer. Times are in
+UTC, and come from the clock of the leader that made the change.
 
-Times are UTC, by the clock of the leader at that time. With --json
-{"apiVersion", "history": [{"index", "term", "at", "cause", "node", "text"}]}.
+JSON output: {"apiVersion", "history": [{"index", "term", "at", "cause", "node", "text"}]}.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addHistory(program: Command, context: Context): void {
   withSocket(withJson(program.command('history')))
-    .summary('show the last changes of the cluster')
+    .helpGroup(HELP_GROUPS.monitoring)
+    .summary('show recent changes to the cluster')
     .description('Shows what changed in the cluster, and who changed it, oldest first.')
     .addHelpText('after', HELP)
     .action((options: JsonOption & SocketOption) => history(options, context))

@@ -1,4 +1,5 @@
-/** `muster k3s upgrade` and `muster k0s upgrade`. */
+/** Implements `muster k3s upgrade` and `muster k0s upgrade`. */
+
 import { resolve } from 'node:path'
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts'
@@ -16,17 +17,20 @@ import { downloadsOfRelease } from './config/release-downloads.ts'
 import { COMMAND_HELP } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 const binaryText = (kind: KubernetesKind): string =>
-  `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}, and the one that it came with, such as\n/usr/local/bin/${kind}, stays as it is. distribution.bin_dir chooses another place.`
+  `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
 
 const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
-First it backs the datastore up, as before-change-TIME in \`muster snapshot list\`. Then it upgrades the servers one by one, then
-the agents. At the first failure it halts. A file must be on this machine, which gives it to all others. For machines of several architectures, name a file for
-each, also for this machine. ${kind === 'k3s' ? 'Given a version, machines download that release.' : 'A version is enough if distribution.download is set.'}
+muster first backs up the datastore; the backup appears as before-change-TIME in \`muster snapshot list\`. It then
+upgrades the servers one at a time, followed by the agents. The rollout halts at the first failure.
+
+A file must be on this machine, which distributes it to the others. If the cluster has several architectures, pass one
+file for each, including this machine's. ${kind === 'k3s' ? 'Given a version, machines download that release.' : 'A version is enough if distribution.download is set.'}
 
 ${binaryText(kind)}
-An older release needs --allow-downgrade, and an older minor version is refused.
+A downgrade requires --allow-downgrade. Downgrades to an older minor version are rejected.
 
 Examples:
   muster ${kind} upgrade ./${kind}
@@ -36,14 +40,14 @@ Examples:
 const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Context) => {
   const group = program
     .command(kind)
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
+    .helpGroup(HELP_GROUPS.upgrades)
     .summary(`upgrade ${kind} on all machines`)
-    .description(`The version of ${kind} on all machines.`)
+    .description(`Manages the version of ${kind} on all machines.`)
   withDowngradeOption(withChangeOptions(group.command('upgrade')))
-    .argument('<file-or-version...>', 'the binary, as a file on this machine, or the version of a release')
-    .summary('upgrade it on one machine after another')
+    .argument('<file-or-version...>', 'the path of a binary on this machine, or a release version')
+    .summary(`upgrade ${kind} on one machine at a time`)
     .description(`Installs another version of ${kind} on all machines, one after another.`)
     .addHelpText('after', helpOf(kind))
     .action((words: string[], options: ChangeOptions) => upgrade(kind, words, options, context))
@@ -67,7 +71,7 @@ async function upgrade(
   const change = async (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
     const unchanged =
       running === null
-        ? `${kind} ${settings.k3s?.version} is on its way to all machines already: see \`muster rollout status\``
+        ? `${kind} ${settings.k3s?.version} is already being rolled out: see \`muster rollout status\``
         : `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`
     await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
     const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
@@ -79,7 +83,7 @@ async function upgrade(
     const release = await downloadsOfRelease(settings, edits, context)
     if (release.remark !== null && kind === 'k0s')
       throw new UsageError(
-        `the address of ${first} is unknown, because ${kind} was installed as a file on each machine`,
+        `the URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
         `give the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
     if (release.remark !== null && options.json !== true) context.remark(release.remark)
@@ -122,7 +126,7 @@ async function upgrade(
   await change(wanted, prepare)
 }
 
-/** Null during a rollout, or if the settings name another version. */
+/** Returns the version that all machines run, or null during a rollout or if the settings name another version. */
 function versionEverywhere(
   { k3s }: ClusterSettings,
   { distribution, rollout }: StatusDocument,

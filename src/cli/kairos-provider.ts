@@ -1,3 +1,5 @@
+/** Implements the hidden `muster kairos-provider`, the plugin entry point for kairos-agent. */
+
 import type { Command } from 'commander'
 import type { Context } from './framework/context.ts'
 import { readAll } from './terminal/stdin.ts'
@@ -10,8 +12,10 @@ export function addKairosProvider(program: Command, context: Context): void {
   program
     .command('kairos-provider', { hidden: true })
     .argument('<event>', 'name of the event')
-    .summary('answer an event of kairos-agent')
-    .description('Answers one event of kairos-agent: a JSON document on stdin, one on stdout.')
+    .summary('handle an event from kairos-agent')
+    .description(
+      'Handles one event from kairos-agent. Reads JSON from stdin, and writes the response to stdout.',
+    )
     .addHelpText('after', HELP)
     .action(async (event: string) => {
       const { io, version } = context

@@ -1,3 +1,5 @@
+/** Implements `muster kubeconfig`. */
+
 import type { Command as CliCommand } from 'commander'
 import {
   type Context,
@@ -7,17 +9,22 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 interface Options extends JsonOption, SocketOption {
   readonly address: string
 }
 
 const HELP = `
-It is a secret: whoever has it controls the cluster. Only servers have it. --address sets which address it contains: lan (the
-cluster's shared address if it has one, else this server's), mesh, vip (the shared address), or any name or IP address, such
-as that of a load balancer.
+Keep the kubeconfig secret, because it grants full control of the cluster. It is only available from servers.
 
-Exit codes: 0 fine, 1 there is none on this machine, 2 wrong usage, 3 no daemon answers. With --json {"kubeconfig"}.
+--address selects the API server address in the kubeconfig:
+  lan     the cluster's shared address if there is one, otherwise this server's address
+  mesh    this server's mesh address
+  vip     the cluster's shared address
+  HOST    any host name or IP address, such as that of a load balancer
+
+Exit codes: 0 success, 1 this machine has no kubeconfig, 2 usage error, 3 daemon unreachable. JSON output: {"kubeconfig"}.
 
 Examples:
   muster kubeconfig > ~/.kube/config
@@ -25,8 +32,9 @@ Examples:
 
 export function addKubeconfig(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('kubeconfig')))
+    .helpGroup(HELP_GROUPS.access)
     .summary('print the administrator’s kubeconfig')
-    .description('Prints a kubeconfig that works on other machines.')
+    .description('Prints an administrator kubeconfig that you can use from other machines.')
     .option('--address <where>', 'lan, mesh, vip, or a name or address that reaches a server', 'lan')
     .addHelpText('after', HELP)
     .action((options: Options) => kubeconfig(options, context))

@@ -1,4 +1,5 @@
-/** `muster level`: shows and raises the cluster's format level. */
+/** Implements `muster level`, which shows and raises the cluster's format level. */
+
 import type { Command as CliCommand } from 'commander'
 import { LEVEL, levelOf } from '../core/base/levels.ts'
 import {
@@ -11,33 +12,35 @@ import {
 } from './framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { olderSlotLines, olderSlots } from './framework/level-question.ts'
 import { plain } from './terminal/plain.ts'
 
 const STATUS_HELP = `
-Exit codes: 0 done, 1 there is no cluster yet, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 there is no cluster yet, 2 usage error, 3 daemon unreachable. JSON output:
 {"level", "highest", "older": [NAME], "olderSlots": {"fallback": [NAME], "recovery": [NAME]}}.`
 
 const RAISE_HELP = `
-Every member must be up, and run this release. Nothing restarts. There is no way back, so you are asked, and told which
-machines have an older muster in their other slot.
+Every member must be reachable and run this release. Nothing restarts. Raising the level cannot be undone, so the
+command asks for confirmation, and lists the machines whose fallback slot contains an older muster.
 ${COMMAND_HELP}`
 
 export function addLevel(program: CliCommand, context: Context): void {
   const level = program
     .command('level')
-    .summary('show or raise the format level, after an update of muster')
+    .helpGroup(HELP_GROUPS.upgrades)
+    .summary('show or raise the format level after updating muster')
     .description(
-      'A cluster keeps its format level when muster is updated, so that machines can go back. New features may need a higher one.',
+      'Manages the format level, which is the version of the cluster’s data formats. Updating muster keeps the level, so that you can still downgrade. New features may require a higher level.',
     )
   withSocket(withJson(level.command('status')))
-    .summary('show the format level, and what is too old for the next')
+    .summary('show the format level and which machines need an update')
     .description('Shows the cluster’s format level, and the machines and slots with an older muster.')
     .addHelpText('after', STATUS_HELP)
     .action((options: CommandOptions) => show(options, context))
   withYesOption(withCommandOptions(level.command('raise')))
-    .summary('raise the format level, for good')
-    .description('Raises the cluster’s format level to that of this muster.')
+    .summary('raise the format level permanently')
+    .description('Raises the cluster’s format level to the highest level that this muster supports.')
     .addHelpText('after', RAISE_HELP)
     .action((options: CommandOptions) => raise(options, context))
 }
@@ -55,11 +58,11 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
   if (options.json)
     return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
   const next =
-    level < LEVEL ? `\`muster level raise\` takes it to ${LEVEL}` : 'this muster knows no higher one'
+    level < LEVEL ? `\`muster level raise\` takes it to ${LEVEL}` : 'this muster supports no higher level'
   const lines = [
     `The cluster has format level ${level}; ${next}.`,
     ...(older.length > 0
-      ? [`muster on ${plain(older.join(', '))} is not known to read level ${LEVEL}: update it.`]
+      ? [`muster on ${plain(older.join(', '))} may not support level ${LEVEL}: update it.`]
       : []),
     ...olderSlotLines(status, LEVEL),
   ]

@@ -1,3 +1,5 @@
+/** Implements `muster lock`, which shows and breaks disruption locks. */
+
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../core/plan/commands.ts'
 import { lockWord } from '../core/plan/plan.ts'
@@ -18,46 +20,51 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { plain } from './terminal/plain.ts'
 
 export const LOCK_BREAK_DESCRIPTION =
-  'Ends the act, whatever its holder is doing. First make sure that the holder is off or healthy: the next act may start at once.'
+  'Forcibly releases a disruption lock. First make sure that the lock holder is powered off or healthy, because the next disruptive operation may start immediately.'
 
 const LIST_HELP = `
-Servers have one act at a time: nothing else that could take a server down starts until it ends. Agents that reboot into
-another image are listed too. With --json {"apiVersion", "acts": […]}, an act as in \`muster status --json\`.
+Only one server holds the lock at a time. No other operation that could take a server down starts until the lock is
+released. Agents that are rebooting into a new image are also listed.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+JSON output: {"apiVersion", "acts": […]}. Each entry has the format of "act" in \`muster status --json\`.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addLock(program: CliCommand, context: Context): CliCommand {
-  const act = program
+  const lock = program
     .command('lock')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
+    .helpGroup(HELP_GROUPS.cluster)
     .summary('show or break the disruption lock')
-    .description('Acts are steps that could take a server down. Only one runs at a time.')
-  withSocket(withJson(act.command('list')))
-    .summary('show the current act')
     .description(
-      'Shows the current act, which machine holds it and for how long, and agents that are rebooting.',
+      'Manages the disruption lock, which allows only one operation at a time that could take a server down. JSON output and some messages call a lock an "act".',
+    )
+  withSocket(withJson(lock.command('list')))
+    .summary('show which machines hold a disruption lock')
+    .description(
+      'Shows which machine holds the disruption lock and for how long, and which agents are rebooting.',
     )
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
-  withYesOption(withCommandOptions(act.command('break')))
-    .summary('end an act whose holder does not come back')
+  withYesOption(withCommandOptions(lock.command('break')))
+    .summary('release a lock whose holder will not come back')
     .description(LOCK_BREAK_DESCRIPTION)
-    .argument('[number]', 'its number in `muster lock list` (default: the current act)')
+    .argument('[number]', 'the lock number from `muster lock list` (default: the current lock)')
     .addHelpText('after', COMMAND_HELP)
     .action((number: string | undefined, options: CommandOptions) => breakLock(number, options, context))
-  return act
+  return lock
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const status = await context.connect(options).status()
   const acts = locksOf(status)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts })
-  if (acts.length === 0) return context.print('no act is under way')
+  if (acts.length === 0) return context.print('no disruption lock is held')
   context.print(acts.map((act) => plain(lineOf(act, status))).join('\n'))
 }
 
@@ -67,8 +74,9 @@ const locksOf = ({ act, turns }: StatusDocument): StatusLock[] =>
 function lineOf({ attempt, node, kind, ageMs, by }: StatusLock, { nodes }: StatusDocument): string {
   const asked = by === null ? '' : `, requested by ${by.who}${by.why === null ? '' : `: ${by.why}`}`
   const holder = nodes.find(({ name }) => name === node)
-  const silent = holder?.alive === false ? ` (silent for ${durationText(holder.lastSeenMs ?? ageMs)})` : ''
-  return `${attempt}: ${lockWord(kind)} on ${node}${silent}, for ${durationText(ageMs)}${asked}`
+  const unreachable =
+    holder?.alive === false ? ` (unreachable for ${durationText(holder.lastSeenMs ?? ageMs)})` : ''
+  return `${attempt}: ${lockWord(kind)} on ${node}${unreachable}, for ${durationText(ageMs)}${asked}`
 }
 
 async function breakLock(
@@ -86,7 +94,7 @@ export function lockBreakCommand(
 ): { readonly command: Command; readonly question: string } {
   if (number !== undefined && !/^\d{1,15}$/.test(number)) {
     throw new UsageError(
-      `${JSON.stringify(number)} is not the number of an act`,
+      `${JSON.stringify(number)} is not the number of a lock`,
       '`muster lock list` shows the numbers',
     )
   }
@@ -95,17 +103,17 @@ export function lockBreakCommand(
   if (first === undefined) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      'no act is under way',
-      '`muster history` shows how the last one ended',
+      'no disruption lock is held',
+      '`muster history` shows how the last lock was released',
     )
   }
   if (number === undefined && others.length > 0)
     throw new UsageError(
-      'several acts are under way',
-      'give the number of the one to end: `muster lock list` shows them',
+      'several disruption locks are held',
+      'give the number of the lock to break: `muster lock list` shows the numbers',
     )
   const attempt = number === undefined ? first.attempt : Number(number)
   const act = acts.find((one) => one.attempt === attempt) ?? first
-  const question = `${act.node} has held act ${act.attempt} (${lockWord(act.kind)}) for ${durationText(act.ageMs)}. This ends the act, and another may start at once.`
+  const question = `${act.node} has held lock ${act.attempt} (${lockWord(act.kind)}) for ${durationText(act.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
   return { command: { verb: 'act-break', attempt }, question }
 }

@@ -1,3 +1,5 @@
+/** Implements `muster logs`. */
+
 import type { Command } from 'commander'
 import type { DaemonClient } from '../host/api/client.ts'
 import type { LogLine } from '../host/observe/journal/log-line.ts'
@@ -9,6 +11,7 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { UsageError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
 import { jsonText, plain } from './terminal/plain.ts'
 import type { Terminal } from './terminal/terminal.ts'
@@ -17,13 +20,13 @@ const LINES = 200
 const LINES_MAX = 10_000
 
 const HELP = `
-NODE is a name or the beginning of an ID, as \`muster node list\` shows them. That machine itself answers, so it must be on.
-Tokens, keys and passwords are removed.
+NODE is a name or an ID prefix from \`muster node list\`. The log is read from that machine, so it must be reachable.
+Tokens, keys and passwords are redacted. Times are in UTC, and come from that machine's clock.
 
-Times are UTC, by that machine's clock. With --json {"apiVersion", "lines": [{"at", "source", "level", "text",
-"fields"}]}, and with --follow one document for each line.
+JSON output: {"apiVersion", "lines": [{"at", "source", "level", "text", "fields"}]}. With --follow, each log line is a
+separate JSON document.
 
-Exit codes: 0 fine, 1 the machine does not answer, 2 wrong usage, 3 no daemon answers here.
+Exit codes: 0 success, 1 machine unreachable, 2 usage error, 3 daemon unreachable.
 
 Examples:
   muster logs                                 the last ${LINES} lines of muster on this machine
@@ -41,13 +44,14 @@ interface Options extends JsonOption, SocketOption {
 export function addLogs(program: Command, context: Context): void {
   withSocket(withJson(program.command('logs')))
     .argument('[node]', 'the machine (default: this one)')
+    .helpGroup(HELP_GROUPS.monitoring)
     .summary('show the log of any machine')
     .description('Shows the log of muster on a machine, or that of k3s, k0s or etcd.')
     .option('-f, --follow', 'keep printing new lines, until Ctrl-C')
     .option('--since <duration>', 'only lines newer than this: 90s, 5m, 1h')
     .option('--lines <number>', `only the last lines (default: ${LINES}, with --since ${LINES_MAX})`)
-    .option('--k3s', 'the log of k3s; of k0s or etcd if the cluster runs that')
-    .option('--all', 'both logs, merged by time')
+    .option('--k3s', 'show the log of k3s, k0s or etcd, whichever the cluster runs')
+    .option('--all', 'show both logs, merged by time')
     .addHelpText('after', HELP)
     .action((node: string | undefined, options: Options) => logs(node, options, context))
 }
@@ -98,7 +102,7 @@ export function logText(
         .padEnd(20),
     ),
     ...(hasSources ? [source.padEnd(6)] : []),
-    // Other programs write the level into the line.
+    // The log lines of k3s, k0s and etcd already contain their level.
     source === 'muster'
       ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(more.join(''))}`
       : plain(text),

@@ -1,4 +1,4 @@
-/** This machine's network interfaces, also those without an address, which Node does not list. */
+/** Lists this machine's network interfaces. Unlike Node's API, it includes interfaces without an IP address. */
 import * as z from 'zod'
 import type { NetworkInterface } from '../config/machine/one-machine.ts'
 import { jsonOrNull } from '../host/base/files/json.ts'
@@ -17,10 +17,10 @@ const linksSchema = z.array(
 )
 
 export interface Link extends NetworkInterface {
-  /** Null for a real card, else such as `bond`. */
+  /** The type of a virtual interface, such as `bond`, or null for a physical interface. */
   readonly kind: string | null
   readonly isConnected: boolean
-  /** With the length of the network. Those of fe80::/10 are left out: every link has one. */
+  /** The IP addresses in CIDR notation, without the IPv6 link-local address that every interface has. */
   readonly ips: readonly string[]
 }
 
@@ -29,7 +29,7 @@ const TIMEOUT_MS = 60_000
 export async function readLinks(): Promise<readonly Link[]> {
   const { stdout, why } = await runProgram('ip', ['-json', '-details', 'address'], { timeoutMs: TIMEOUT_MS })
   const { data } = linksSchema.safeParse(jsonOrNull(stdout))
-  if (data === undefined) throw new Error(`\`ip address\` does not list the network cards: ${why}`)
+  if (data === undefined) throw new Error(`\`ip address\` does not list the network interfaces: ${why}`)
   return data
     .filter(({ link_type }) => link_type === 'ether')
     .map(({ ifname, address, permaddr, flags, linkinfo, addr_info }) => ({

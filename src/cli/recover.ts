@@ -1,6 +1,6 @@
 /**
- * `muster recover`: continues a cluster whose quorum is lost for good. Shows what is left and what would be
- * lost; after a yes a new era begins, or this server confirms another's.
+ * Implements `muster recover` for a cluster that has permanently lost quorum. After confirmation, it starts a new
+ * cluster generation, or confirms a generation that another server proposed.
  */
 
 import type { Command as CliCommand } from 'commander'
@@ -15,6 +15,7 @@ import {
 } from './framework/context.ts'
 import { featureWarnings } from './framework/departure.ts'
 import { CliError, EXIT } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 import { table } from './terminal/table.ts'
@@ -28,30 +29,32 @@ interface Options extends JsonOption, SocketOption {
 }
 
 const HELP = `
-Only for when most servers, or most members of the datastore, are gone for good. If they may come back, power them on
-instead. Run it on a server that is left. It refuses if the quorum is not lost, and asks before it changes anything.
+Use this command only if a majority of the servers or datastore members is permanently lost. If those machines can come
+back, power them on instead. Run the command on a surviving server. It refuses to run while the cluster has quorum, and
+asks for confirmation before it changes anything.
 
-Without --key, run the same command on every other server and agent that is left. With the key of one of the cluster's
-operators, once is enough, and the other machines follow. If the others already continued without this machine, the same
-command makes it follow them.
+With an operator key (--key), run the command once, and the other machines follow. Without a key, repeat it on every
+surviving server and agent. If the other machines have already recovered without this machine, the same command makes it
+rejoin them.
 
-Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output:
 {"survey", "ok", "message", "hint"}; with --dry-run {"survey"}.
 
 Examples:
   muster recover --dry-run
-  muster recover --from rack-3 --why "the other two burnt"
+  muster recover --from rack-3 --why "the other two were destroyed"
   muster recover --key operator.pem --yes`
 
 export function addRecover(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('recover')))
-    .summary('continue without servers that are gone for good')
-    .description('Continues the cluster with the servers that are left.')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('recover a cluster that has permanently lost quorum')
+    .description('Recovers the cluster from its surviving servers, by starting a new cluster generation.')
     .option('--dry-run', 'show what is left and what would be lost, without changing anything')
     .option('--from <node>', 'the server whose copy of the datastore to use (default: the newest)')
-    .option('--key <file>', "an operator's private key, to sign the recovery with")
-    .option('--why <text>', 'the reason, for the history')
-    .option('--yes', 'do not ask')
+    .option('--key <file>', 'sign the recovery with this operator key')
+    .option('--why <text>', 'a reason to record in the history')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((options: Options) => recover(options, context))
 }
@@ -72,7 +75,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   }
   if (proposal === null) {
     const { message, hint } = refused ?? {
-      message: 'no new era can begin here',
+      message: 'this machine cannot start a new cluster generation',
       hint: '`muster status` shows the state of the cluster',
     }
     throw new CliError('MUSTER_E_REFUSED', message, hint)
@@ -102,9 +105,9 @@ function dataText({ datastore }: SurveyNode): string {
 }
 
 const KINDS: Readonly<Record<GenerationProposal['kind'], string>> = {
-  new: 'A new era can begin',
-  confirm: 'Another server began a new era, and is waiting for this one to confirm it',
-  follow: 'The others began a new era without this machine, which can follow them',
+  new: 'A new cluster generation can begin',
+  confirm: 'Another server began a new cluster generation, and is waiting for this one to confirm it',
+  follow: 'The others began a new cluster generation without this machine, which can follow them',
 }
 
 function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: GenerationProposal): string[] {
@@ -121,5 +124,5 @@ function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: Gen
 
 const questionOf = ({ kind, dropped }: GenerationProposal): string =>
   kind === 'follow'
-    ? 'This machine will follow the new era, and lose what only its old era knows.'
+    ? 'This machine will join the new cluster generation, and lose any changes that exist only in its old generation.'
     : `This cannot be undone.${dropped.length > 0 ? ` Make sure that ${dropped.join(', ')} will not come back by themselves.` : ''}`

@@ -1,6 +1,9 @@
+/** Implements `muster rendezvous`, which runs a rendezvous server. */
+
 import type { Command } from 'commander'
 import { DEFAULTS } from '../config/merging/schema.ts'
 import { type Context, collectValues } from './framework/context.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 interface Options {
   readonly listen?: readonly string[]
@@ -11,11 +14,13 @@ interface Options {
 const STATE = '/var/lib/muster-rendezvous'
 
 const HELP = `
-Machines with the same token and no common LAN find each other here, if \`discovery.rendezvous\` in their configuration has
-its address. It needs no token, and serves everybody who reaches it. It keeps IP addresses in memory for two days, and does
-not learn which cluster they belong to. It also relays messages of machines that cannot reach each other, and cannot read them.
+A rendezvous server lets machines with the same token discover each other across networks. Add its address to
+\`discovery.rendezvous\` in their configuration.
 
-Exit codes: 0 you ended it, 1 it failed, 2 wrong usage.
+The server needs no token, and serves anyone who can reach it. It keeps IP addresses in memory for two days, without
+learning which cluster they belong to. It also relays encrypted messages between machines that cannot connect directly.
+
+Exit codes: 0 stopped by you, 1 failure, 2 usage error.
 
 Examples:
   muster rendezvous
@@ -25,11 +30,16 @@ Examples:
 export function addRendezvous(program: Command, context: Context): void {
   program
     .command('rendezvous')
-    .summary('help machines without a common LAN find each other')
+    .helpGroup(HELP_GROUPS.setup)
+    .summary('run a discovery server for machines on different networks')
     .description('Runs a server through which machines with the same token find each other, until Ctrl-C.')
     .option('--listen <address>', 'IP or IP:PORT; can be repeated (default: all, port 4001)', collectValues)
-    .option('--state <directory>', 'where its key is stored, which is part of its address', STATE)
-    .option('--protocol <name>', 'protocol of the DHT', DEFAULTS.discovery.rendezvousProtocol)
+    .option(
+      '--state <directory>',
+      'the directory for the server’s key, which determines the ID in its address',
+      STATE,
+    )
+    .option('--protocol <name>', 'the name of the DHT protocol', DEFAULTS.discovery.rendezvousProtocol)
     .addHelpText('after', HELP)
     .action((options: Options) => rendezvous(options, context))
 }

@@ -1,4 +1,4 @@
-/** `muster reset`: moves the state aside, never deletes it (rule 8). */
+/** Implements `muster reset`, which moves the node's state aside and never deletes it (rule 8). */
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -24,6 +24,7 @@ import {
 import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from './framework/departure.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 
@@ -34,12 +35,13 @@ interface Options extends ConfigOption, JsonOption, SocketOption {
 }
 
 const HELP = `
-The daemon stops the datastore, moves everything aside within its state directory, and exits. If no daemon runs, this command
-does the same to the directory of --state, or of the configuration, after stopping what a former daemon left running. Nothing
-is deleted: \`muster node reset\` is the factory reset, which erases.
+The daemon stops the datastore, moves all state into a subdirectory of its state directory, and exits. If no daemon is
+running, the command stops any leftover processes and moves the state itself. It uses the directory from --state or from
+the configuration.
 
-Exit codes: 0 done, 1 it failed or you said no, 2 wrong usage or configuration, or no terminal and no --yes, 3 no daemon
-answers at --socket. With --json {"ok": true, "message"}.
+Nothing is deleted. For a factory reset that erases data, use \`muster node reset\`.
+
+Exit codes: 0 success, 1 failed or cancelled, 2 usage or configuration error, or no terminal and no --yes, 3 daemon unreachable at --socket. JSON output: {"ok": true, "message"}.
 
 Examples:
   muster reset
@@ -47,11 +49,12 @@ Examples:
 
 export function addReset(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('reset'))))
-    .summary('make this machine a new one')
-    .description('Makes this machine a new one: moves its identity, its membership and its data aside.')
-    .option('--state <directory>', 'reset this state directory, whose daemon must not run')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('reset this machine’s identity and state, without deleting data')
+    .description('Moves this machine’s identity, membership and data aside, so that it starts as a new node.')
+    .option('--state <directory>', 'reset this state directory; its daemon must be stopped')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
-    .option('--yes', 'do not ask')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((options: Options) => reset(options, context))
 }
@@ -61,52 +64,52 @@ async function reset(options: Options, context: Context): Promise<void> {
     throw new UsageError('--state and --socket contradict each other', 'use one of them')
   }
   if (!options.yes) requireTerminalOrYes(context.io)
-  const message = await resetWhatIsThere(options, context)
+  const message = await resetNode(options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }
 
-async function resetWhatIsThere(options: Options, context: Context): Promise<string> {
+async function resetNode(options: Options, context: Context): Promise<string> {
   const { state, socket } = options
-  if (state !== undefined) return resetHere(placesOf(resolve(state), options, context), options, context)
+  if (state !== undefined) return resetOffline(pathsOf(resolve(state), options, context), options, context)
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {
-    // With --socket the user means no other directory.
+    // With --socket, never fall back to the configured state directory, which may belong to another daemon.
     if (error instanceof NoDaemonError && socket === undefined) return null
     throw error
   })
   if (status !== null) return resetByDaemon(client, status, options, context)
-  return resetHere(configuredPlaces(options, context), options, context)
+  return resetOffline(configuredPaths(options, context), options, context)
 }
 
-function configuredPlaces({ config }: Options, { io }: Context): DaemonPaths {
+function configuredPaths({ config }: Options, { io }: Context): DaemonPaths {
   try {
     return readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const name = 'name the directory, such as `muster reset --state /var/lib/muster`'
     throw new ConfigError(
-      error.faults.map((fault) => ({
-        ...fault,
-        hint: fault.file === null ? name : `${fault.hint}; or ${name}`,
+      error.faults.map((issue) => ({
+        ...issue,
+        hint: issue.file === null ? name : `${issue.hint}; or ${name}`,
       })),
     )
   }
 }
 
-/** Paths from the configuration if it is for this directory, else the defaults. */
-function placesOf(directory: string, { config }: Options, { io }: Context): DaemonPaths {
+/** Returns the configured paths if the configuration uses this state directory, and otherwise the defaults. */
+function pathsOf(directory: string, { config }: Options, { io }: Context): DaemonPaths {
   try {
     const configured = readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
     if (configured.stateDirectory === directory) return configured
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
   }
-  return { ...USUAL_PLACES, stateDirectory: directory }
+  return { ...DEFAULT_PATHS, stateDirectory: directory }
 }
 
-/** A daemon without a configuration most probably used these. */
-const USUAL_PLACES: Omit<DaemonPaths, 'stateDirectory'> = {
+/** The paths to assume when no configuration matches the state directory. */
+const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
   socketPath: DEFAULTS.socket,
   interfaceName: DEFAULTS.vpn.interface,
   k3s: {
@@ -143,28 +146,27 @@ async function resetByDaemon(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }
 
-async function resetHere(places: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {
-  const directory = places.stateDirectory
+async function resetOffline(paths: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {
+  const directory = paths.stateDirectory
   if (!yes) {
     const question = `This machine becomes a new one: everything in ${directory} is moved aside. Nothing is deleted.`
     await confirm(hasRunKubernetes(directory) ? `${question}\n${VOLUMES_UNKNOWN}` : question, io)
   }
   const ended: string[] = []
-  const end = async (): Promise<void> => void ended.push(...(await stopLeftRunning(places)))
+  const end = async (): Promise<void> => void ended.push(...(await stopLeftRunning(paths)))
   const { aside, moved } = await resetDirectory(directory, io.now(), end).catch((error: unknown) => {
-    throw isInUse(error) ? new StoreError(error.code, error.message, ASK_ITS_DAEMON) : error
+    throw isInUse(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
   })
   if (aside === null) return `${directory} is empty: this machine is already a new one`
   const first = ended.length === 0 ? '' : `stopped ${ended.join(' and ')}; `
   return `${first}moved to ${aside}, nothing was deleted: ${moved.join(', ')}; \`systemctl start muster\` or \`muster up\` starts it as a new node`
 }
 
-/** muster keeps a folder for k3s or k0s in its state directory. */
+/** Detects whether Kubernetes has run here, from the k3s or k0s subdirectory of the state directory. */
 const hasRunKubernetes = (directory: string): boolean =>
   ['k3s', 'k0s'].some((kind) => existsSync(join(directory, kind)))
 
-const ASK_ITS_DAEMON =
-  'stop its daemon first, or reset it through the daemon: give --socket instead of --state'
+const IN_USE_HINT = 'stop its daemon first, or reset it through the daemon: give --socket instead of --state'
 
 const isInUse = (error: unknown): error is StoreError =>
   error instanceof StoreError && error.code === 'MUSTER_E_STATE_IN_USE'

@@ -1,7 +1,8 @@
 /**
- * `muster run -- CMD`, for a person or a program such as kured. The daemon decides; this asks until a
- * majority permits the command, and stays until the node is healthy.
+ * Implements `muster run`, for operators and for tools such as kured. It requests the disruption lock until a majority
+ * grants it, runs the command, and waits until the node is healthy again.
  */
+
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
@@ -20,6 +21,7 @@ import {
 } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
 import { CliError, EXIT, UsageError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { isDaemonAway } from './status/daemon-away.ts'
 import { parseDuration } from './terminal/duration.ts'
 
@@ -32,36 +34,42 @@ interface Options extends CommandOptions {
   readonly drain?: true
 }
 
-/** So often that the leader remembers who came first. */
+/** The retry interval, which is short enough to keep this node's place in the leader's queue. */
 const RETRY_MS = 1_000
 const POLL_MS = 250
-/** By then this node sees its own act in the plan, or somebody ended it. */
+/** How long a granted lock may take to appear in the local plan. After that it is assumed to be broken. */
 const OWN_LOCK_VISIBLE_MS = 15_000
-/** 128 + SIGINT, as in shells. */
+/** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
 const INTERRUPTED = 130
-/** The command succeeded, but a serving check fails after it. */
+/** The exit code if the command succeeded but a serving check fails afterwards. */
 const CHECK_FAILED = 123
 
 const HELP = `
-The command waits until no other server is down or about to go down, and a majority of the servers confirms that they are
-healthy without this node. Then it runs. Nothing else that could take a server down starts until this node is healthy
-again: mesh, Kubernetes, and the checks of os.health. That also holds after a reboot, for as long as it takes. If the
-machine will not come back, run \`muster lock break\`. Clusters with one or two servers need --accept-downtime.
+muster takes the disruption lock before it runs the command. It waits until no other server is down or about to go down,
+and until a majority of the servers confirms that they are healthy without this node. Clusters with one or two servers
+need --accept-downtime. On an agent, you need an operator key (--key). You can safely cancel the wait with Ctrl-C.
 
-After \`reboot\`, \`systemctl reboot\`, \`shutdown -r\` and the like, or with --reboots, the machine has to boot first.
-Ctrl-C before the command starts leaves nothing behind. On an agent, you need an operator's --key.
+The node holds the lock until its mesh, Kubernetes and os.health checks are healthy again, even across a reboot. After
+\`reboot\`, \`systemctl reboot\`, \`shutdown -r\` and similar commands, or with --reboots, the lock is held at least
+until the machine has rebooted. The lock has no time limit: if the machine will not come back, run \`muster lock
+break\`.
 
-With --all every machine runs it, one after another: servers first, each while the others are a healthy majority, the
-leader last; then agents. Start it on any server, or elsewhere with an operator's --key. It continues by itself, and
-\`muster rollout status\` shows how far it is, and \`muster rollout output\` what the command printed. Between two machines it
-waits until the apps have their replicas again. If the command fails, or a machine is not healthy within --timeout, the
-rollout halts: \`muster rollout resume\` runs the command there again, and \`muster rollout abort\` ends the rollout. The
-command runs as root, without input. All machines store it, and so does the history: put no secrets into it.
+With --all, a rollout runs the command on one machine at a time. Servers go first with the leader last, each only while
+the others form a healthy majority. Agents follow. Between machines, the rollout waits until the apps have all their
+replicas again. Start it on any server, or elsewhere with an operator key. It continues in the background: \`muster
+rollout status\` shows the progress, and \`muster rollout output\` shows the output.
 
-Exit codes: that of the command; 123 if it succeeded, but a serving check still fails 5 minutes later; 125 if it never
-started (refused, or timed out), 130 if you interrupted it before it started, 2 wrong usage, 3 no daemon answers. With
---json {"act", "exitCode", "returned"}, with "failedCheck" if a check fails, and the command's output on stderr. With
---all: 0 accepted, 1 refused; {"ok": true, "message"}.
+The rollout halts if the command fails, or if a machine is not healthy within --timeout. \`muster rollout resume\`
+retries on that machine, and \`muster rollout abort\` ends the rollout. The command runs as root, without stdin. Do not
+put secrets into it, because it is stored on all machines and in the history.
+
+Exit codes: the command's own exit code, or 123 if it succeeded but a serving check still fails 5 minutes later, 125 if
+it never started (rejected or timed out), 130 if you interrupted the wait, 2 usage error, 3 daemon unreachable. With
+--all: 0 accepted, 1 rejected.
+
+JSON output: {"act", "exitCode", "returned"}, plus "failedCheck" if a check fails. "act" is the lock number, and
+"returned" says whether the lock was released. The command's output goes to stderr. With --all, the JSON output is
+{"ok": true, "message"}.
 
 Examples:
   muster run -- systemctl reboot          for kured: --reboot-command="muster run -- systemctl reboot"
@@ -74,19 +82,20 @@ Examples:
 
 export function addRun(program: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(program.command('run')))
-    .summary('run a command that may take this node down, or any command on all machines')
+    .helpGroup(HELP_GROUPS.cluster)
+    .summary('run a disruptive command safely, on this machine or on all machines')
     .description('Runs a command that may take this node down, while no other server is down.')
     .usage('[options] -- <command...>')
-    .argument('<command...>', 'with its arguments')
-    .option('--all', 'on every machine of the cluster, one after another')
-    .option('--drain', 'move the pods away first, so that an app with replicas fails no request')
+    .argument('<command...>', 'the command and its arguments')
+    .option('--all', 'run the command on every machine, one at a time')
+    .option('--drain', 'drain the node first, so that replicated apps keep serving requests')
     .option(
       '--timeout <time>',
-      'give up if it cannot start within this time; with --all: the time for each machine',
+      'how long to wait for the lock; with --all, the time limit for each machine',
       '30m',
     )
     .option('--settle <time>', 'how long to wait for the node to be healthy afterwards', '10m')
-    .option('--accept-downtime', 'even if too few servers are left, and the cluster is down meanwhile')
+    .option('--accept-downtime', 'continue even if taking this server down makes the cluster unavailable')
     .option('--reboots', 'the command reboots the machine: wait until it has booted')
     .addHelpText('after', HELP)
     .action((words: string[], options: Options) =>
@@ -95,25 +104,25 @@ export function addRun(program: CliCommand, context: Context): void {
 }
 
 async function runAll(words: string[], options: Options, context: Context): Promise<void> {
-  const errand = guardedCommandSchema.safeParse({
+  const parsed = guardedCommandSchema.safeParse({
     words,
     reboots: options.reboots === true || isReboot(words),
     drains: options.drain === true,
     timeoutMs: parseDuration(options.timeout),
     acceptDowntime: options.acceptDowntime === true,
   })
-  if (errand.success) {
-    await confirmSendPrint({ verb: 'run-all', ...errand.data }, null, options, context)
+  if (parsed.success) {
+    await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
     if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows what it printed.`)
     return
   }
-  const [issue] = errand.error.issues
+  const [issue] = parsed.error.issues
   if (issue?.path[0] === 'timeoutMs')
     throw new UsageError(`--timeout ${options.timeout} is out of range`, 'give each machine 1m to 24h')
   throw new UsageError(
     issue?.message ?? 'this is not a valid command',
-    'put a long one into a script on the machines',
+    'put a long command into a script on the machines',
   )
 }
 
@@ -123,7 +132,7 @@ async function run(words: readonly string[], options: Options, context: Context)
   const client = context.connect(options)
   const reboots = options.reboots === true || isReboot(words)
   const { self } = await client.status()
-  // With --json, stdout is one document.
+  // With --json, the command's output goes to stderr, so that stdout contains only the JSON document.
   const gated = await startGatedProcess(words, ['inherit', options.json === true ? 2 : 'inherit', 'inherit'])
   if (gated === null)
     throw new CliError(
@@ -132,24 +141,32 @@ async function run(words: readonly string[], options: Options, context: Context)
       'check /bin/sh',
     )
   const stop = new AbortController()
-  let isBegun = false
+  let hasStarted = false
   const unlisten = context.io.onSignal((name) => {
-    // A terminal sends Ctrl-C to the command itself.
-    if (isBegun && name !== 'SIGINT') gated.signal(name)
+    // Do not forward SIGINT, because the terminal already sends it to the command.
+    if (hasStarted && name !== 'SIGINT') gated.signal(name)
     stop.abort()
   })
   try {
-    const asking: LockRequest = { client, options, context, self, timeoutMs, stop: stop.signal, said: '' }
-    const attempt = await waitForPermission(asking, gated, reboots)
-    isBegun = true
+    const request: LockRequest = {
+      client,
+      options,
+      context,
+      self,
+      timeoutMs,
+      stop: stop.signal,
+      lastReason: '',
+    }
+    const attempt = await waitForPermission(request, gated, reboots)
+    hasStarted = true
     gated.open()
     const exitCode = await gated.ended
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
-    if (isGone) context.remark(`this machine holds act ${attempt} until it has booted and is healthy`)
+    if (isGone) context.remark(`this machine holds lock ${attempt} until it has booted and is healthy`)
     const end: LockEnd = isGone
       ? { returned: false }
-      : await waitUntilReleased(asking, attempt, settleMs, context)
+      : await waitUntilReleased(request, attempt, settleMs, context)
     const { failedCheck } = end
     if (failedCheck !== undefined) context.remark(`muster: after the command, ${failedCheck}`)
     if (options.json) context.printJson({ act: attempt, exitCode, ...end })
@@ -166,7 +183,7 @@ async function run(words: readonly string[], options: Options, context: Context)
   }
 }
 
-/** Also inside `nsenter` and the like. */
+/** Detects a reboot command. `systemctl` and `shutdown` are also recognized behind a wrapper such as `nsenter`. */
 function isReboot(words: readonly string[]): boolean {
   const names = words.map((word) => basename(word))
   const after = (name: string): readonly string[] => {
@@ -187,46 +204,47 @@ interface LockRequest {
   readonly self: StatusDocument['self']
   readonly timeoutMs: number
   readonly stop: AbortSignal
-  /** The last remark, so that it is made only once. */
-  said: string
+  /** The reason for waiting that was printed last, to avoid repeating it. */
+  lastReason: string
 }
 
 async function waitForPermission(
-  asking: LockRequest,
+  request: LockRequest,
   gated: GatedProcess,
   reboots: boolean,
 ): Promise<number> {
-  const { client, options, context, self } = asking
-  const over = context.io.timeout(asking.timeoutMs)
+  const { client, options, context, self } = request
+  const over = context.io.timeout(request.timeoutMs)
   let held: number | null = null
   for (;;) {
-    if (over.aborted || asking.stop.aborted) {
+    if (over.aborted || request.stop.aborted) {
       gated.shut()
-      await releaseLock(asking, gated, held)
-      if (asking.stop.aborted) throw new Interrupted('interrupted before the command started: no act is held')
-      throw notInTime(asking)
+      await releaseLock(request, gated, held)
+      if (request.stop.aborted)
+        throw new Interrupted('interrupted before the command started: no lock is held')
+      throw timeoutError(request)
     }
     const answer: CommandAnswer | null = await ifDaemonAnswers(async () => {
       if (held !== null) {
         const attempt = held
-        const drained = options.drain === true ? await drain(asking, attempt) : null
+        const drained = options.drain === true ? await drain(request, attempt) : null
         if (drained?.ok === false) return drained
         return await client.beginGuardedCommand({ attempt, process: gated.process, reboots })
       }
       const { acceptDowntime = false } = options
-      return await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, asking.context)
+      return await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, request.context)
     })
     if (answer?.ok === true && held !== null) return held
-    if (answer?.ok === true) held = await lockOfThisNode(asking, over)
+    if (answer?.ok === true) held = await lockOfThisNode(request, over)
     else if (answer !== null && held !== null && !answer.later) held = null
     else if (answer !== null && !answer.later)
       throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    else await explainWait(asking, answer)
-    if (answer?.ok !== true) await pause(RETRY_MS, over, asking.stop)
+    else await explainWait(request, answer)
+    if (answer?.ok !== true) await pause(RETRY_MS, over, request.stop)
   }
 }
 
-/** @throws if pods stay. The act then ends, and they may come back. */
+/** Drains the node. If pods cannot be evicted, it releases the lock and throws. */
 async function drain({ client, self }: LockRequest, attempt: number): Promise<CommandAnswer> {
   const answer = await client.drainForGuardedCommand({ attempt })
   if (answer.ok || answer.later) return answer
@@ -236,7 +254,7 @@ async function drain({ client, self }: LockRequest, attempt: number): Promise<Co
   throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
 }
 
-/** Null while the daemon restarts: ask again. */
+/** Returns null if the daemon is temporarily unavailable, so that the caller can retry. */
 async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
   try {
     return await ask()
@@ -246,7 +264,7 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
   }
 }
 
-/** Null if somebody ended it. */
+/** Waits for this node's lock to appear in the plan. Returns its number, or null if it does not appear. */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,
   over: AbortSignal,
@@ -272,23 +290,23 @@ async function releaseLock(
   await client.cancelGuardedCommand({ attempt: act.attempt }).catch(ignoreAbsence)
 }
 
-function notInTime({ timeoutMs, said }: LockRequest): CliError {
+function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
   return new CliError(
     'MUSTER_E_NOT_RUN',
-    `the command did not start within ${durationText(timeoutMs)}${said === '' ? '' : `: ${said}`}`,
+    `the command did not start within ${durationText(timeoutMs)}${lastReason === '' ? '' : `: ${lastReason}`}`,
     'allow more time with --timeout; `muster lock list` and `muster status` show what it waited for',
   )
 }
 
-async function explainWait(asking: LockRequest, answer: CommandAnswer | null): Promise<void> {
-  const act = (await ifDaemonAnswers(() => asking.client.status()))?.act ?? null
+async function explainWait(request: LockRequest, answer: CommandAnswer | null): Promise<void> {
+  const act = (await ifDaemonAnswers(() => request.client.status()))?.act ?? null
   const why = answer?.message ?? 'the daemon does not answer'
   const by =
     act?.by == null ? '' : `, requested by ${act.by.who}${act.by.why === null ? '' : ` (${act.by.why})`}`
   const isHeld = act !== null && why.includes(`act ${act.attempt} `)
-  if (why === asking.said) return
-  asking.said = why
-  asking.context.remark(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
+  if (why === request.lastReason) return
+  request.lastReason = why
+  request.context.remark(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
 }
 
 interface LockEnd {
@@ -305,7 +323,7 @@ async function waitUntilReleased(
 ): Promise<LockEnd> {
   let failedCheck: string | undefined
   const over = context.io.timeout(settleMs)
-  context.remark(`waiting until ${self.name} is healthy again; until then it holds act ${attempt}`)
+  context.remark(`waiting until ${self.name} is healthy again; until then it holds lock ${attempt}`)
   while (!over.aborted && !stop.aborted) {
     const status = await ifDaemonAnswers(() => client.status())
     if (status !== null) {
@@ -314,7 +332,7 @@ async function waitUntilReleased(
     }
     await pause(POLL_MS, over, stop)
   }
-  context.remark(`${self.name} still holds act ${attempt}, and releases it once it is healthy`)
+  context.remark(`${self.name} still holds lock ${attempt}, and releases it once it is healthy`)
   return { returned: false, failedCheck }
 }
 

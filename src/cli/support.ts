@@ -1,3 +1,5 @@
+/** Implements `muster support`, which collects diagnostics from all machines into an archive. */
+
 import { open } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -18,15 +20,17 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 const HELP = `
-For each machine that answers it has status, history, events, the result of \`muster doctor\`, versions, settings, and the last
-logs of muster and of k3s, k0s or etcd. missing.json names the others. Each machine removes tokens, keys and passwords before
-it sends anything. Names, addresses and log lines stay in: look through it before you give it to strangers.
+For each reachable machine, the archive contains the status, history, events, \`muster doctor\` results, versions,
+settings, and recent logs of muster and of k3s, k0s or etcd. missing.json lists the unreachable machines. If the daemon
+is not running, the archive covers only this machine.
 
-If no daemon answers, it only has the files of this machine.
+Each machine redacts tokens, keys and passwords before it sends anything. Names, addresses and log lines are not
+redacted, so review the archive before you share it.
 
-Exit codes: 0 the archive is written, 1 it failed, 2 wrong usage or configuration.
+Exit codes: 0 the archive is written, 1 failure, 2 usage or configuration error.
 
 Examples:
   muster support
@@ -34,9 +38,10 @@ Examples:
 
 export function addSupport(program: Command, context: Context): void {
   withSocket(withConfig(program.command('support')))
-    .argument('[file]', 'a new file, .tar.gz (default: muster-support-TIME.tar.gz, here)')
-    .summary('write an archive for whoever helps you')
-    .description('Writes an archive with everything that is needed to find a fault, without secrets.')
+    .argument('[file]', 'the file to write (default: ./muster-support-TIME.tar.gz)')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('collect diagnostics into an archive for a bug report')
+    .description('Collects diagnostics from all machines into an archive, with secrets redacted.')
     .addHelpText('after', HELP)
     .action((file: string | undefined, options: ConfigOption & SocketOption) =>
       support(file, options, context),
@@ -45,8 +50,8 @@ export function addSupport(program: Command, context: Context): void {
 
 type Files = ReadonlyMap<string, string>
 
-/** Some hundred kilobytes each. */
-const ASKED_AT_ONCE = 4
+/** The number of machines that are queried in parallel. Each sends a few hundred kilobytes. */
+const CONCURRENCY = 4
 
 async function support(
   named: string | undefined,
@@ -70,23 +75,23 @@ async function support(
   if (status === null) {
     remark('no daemon answers here: the archive only has this machine')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
-    all.set('this-machine', await collected(alone(inputs, context.build, leaving)))
+    all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
-    // From elsewhere each request has its own connection, and one may break.
-    const isElsewhere = context.cluster() !== null
+    // Each remote request has its own connection, so a broken connection affects only one machine.
+    const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
     const ask = async (node: StatusNode): Promise<void> => {
       try {
         all.set(folderOf(node, members), await collected(piecesOf(client, node, leaving)))
       } catch (error) {
-        if (!(error instanceof DaemonApiError || (isElsewhere && error instanceof NoDaemonError))) throw error
+        if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
         missing.push({ name: node.name, why: error.message })
         remark(`not in the archive: ${error.message}`)
       }
     }
-    const inTurn = turnsFor(ASKED_AT_ONCE)
-    await Promise.all(members.map((node) => inTurn(() => ask(node))))
+    const limited = turnsFor(CONCURRENCY)
+    await Promise.all(members.map((node) => limited(() => ask(node))))
   }
   if (leaving.aborted) return
   await write(file, await packed(stem, all, missing))
@@ -96,7 +101,7 @@ async function support(
   )
 }
 
-/** Names may repeat, or look like a path. */
+/** Returns a safe, unique directory name for a machine. Machine names can repeat or contain path characters. */
 function folderOf({ id, name }: StatusNode, all: readonly StatusNode[]): string {
   const plain = name.replaceAll(/[^A-Za-z0-9-]/g, '_').slice(0, 64)
   return all.some((other) => other.name === name && other.id !== id) ? `${plain}-${id.slice(-8)}` : plain
@@ -108,7 +113,7 @@ const piecesOf = (
   leaving: AbortSignal,
 ): AsyncIterable<SupportFilePiece> => client.support({ node: id }, leaving)
 
-async function* alone(
+async function* localFiles(
   inputs: ConfigInputs,
   version: string,
   leaving: AbortSignal,
@@ -118,12 +123,12 @@ async function* alone(
     yield* offlineSupportFiles({ config, version, settings: settingsAsFiles(config, null) }, leaving)
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    // These messages contain no secrets.
+    // Configuration errors are safe to include, because they never quote secrets.
     yield { file: 'config-faults.log', text: error.message.slice(0, 8_000) }
   }
 }
 
-/** Far more than a machine sends. */
+/** The size limit for one machine's files, which is far above the normal size. */
 const MACHINE_MAX = 64 * 1024 * 1024
 
 async function collected(pieces: AsyncIterable<SupportFilePiece>): Promise<Files> {
@@ -153,7 +158,7 @@ async function packed(
   return await promisify(gzip)(tar)
 }
 
-/** Never overwrites a file: it may be yesterday's archive. */
+/** Writes the archive, and fails if the file exists so that an earlier archive is not lost. */
 async function write(path: string, content: Buffer): Promise<void> {
   try {
     const file = await open(path, 'wx', 0o600)

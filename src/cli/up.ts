@@ -1,3 +1,5 @@
+/** Implements `muster up`, which runs the daemon. */
+
 import type { Command } from 'commander'
 import {
   type ConfigOption,
@@ -6,6 +8,7 @@ import {
   withConfig,
   withSocket,
 } from './framework/context.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 interface Options extends ConfigOption {
   readonly state?: string
@@ -15,9 +18,10 @@ interface Options extends ConfigOption {
 }
 
 const HELP = `
-It logs to stderr (MUSTER_LOG=json|text,debug|info|warn|error), until SIGTERM or Ctrl-C.
+The daemon runs until SIGTERM or Ctrl-C, and logs to stderr. Set the log format and level with
+MUSTER_LOG=json|text,debug|info|warn|error.
 
-Exit codes: 0 it was stopped, 1 it failed, 2 wrong usage or configuration.
+Exit codes: 0 stopped by a signal, 1 failure, 2 usage or configuration error.
 
 Examples:
   muster up
@@ -26,13 +30,14 @@ Examples:
 
 export function addUp(program: Command, context: Context): void {
   withSocket(withConfig(program.command('up')))
+    .helpGroup(HELP_GROUPS.setup)
     .summary('run the daemon on this machine')
     .description(
       'Runs the daemon in the foreground. It finds the other machines, forms a cluster with them or joins theirs, and runs Kubernetes.',
     )
     .option(
       '--state <directory>',
-      'where its state is stored (default: $MUSTER_STATE, else /var/lib/muster, on Kairos /usr/local/muster)',
+      'the state directory (default: $MUSTER_STATE, else /var/lib/muster, on Kairos /usr/local/muster)',
     )
     .option('--interface <name>', 'name of the WireGuard interface (default: muster0)')
     .option(

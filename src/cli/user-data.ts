@@ -1,9 +1,12 @@
+/** Implements `muster user-data`, which generates cloud-init user data. */
+
 import type { Command } from 'commander'
 import { ConfigError, type ConfigIssue, NOWHERE } from '../config/config-error.ts'
 import { fileNameOf, readChecksum } from '../config/reading/checksums.ts'
 import { makeUserData } from '../config/user-data/user-data.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 import { UsageError } from './framework/errors.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
 
 interface Options extends JsonOption {
@@ -16,13 +19,14 @@ const HELP = `
 The output is the same for every machine, and contains the network token. If the file is a cloud-config, its other keys
 are kept, and muster's entries are appended to its \`write_files\` and \`runcmd\`. The command itself downloads nothing.
 
-Exit codes: 0 the user data was printed, 2 wrong usage or configuration. With --json {"userData"}.
+Exit codes: 0 the user data was printed, 2 usage or configuration error. JSON output: {"userData"}.
 
 Examples:
   muster user-data my-cluster.yaml --url https://files.example/muster.deb --checksum SHA256SUMS >user-data.yaml`
 
 export function addUserData(program: Command, context: Context): void {
   withJson(program.command('user-data'))
+    .helpGroup(HELP_GROUPS.setup)
     .summary('print cloud-init user data for a stock cloud image')
     .description(
       'Prints cloud-init user data that installs, configures and starts muster on a stock Debian or Ubuntu cloud image.',

@@ -1,12 +1,16 @@
+/** Implements `muster version`. */
+
 import type { Command } from 'commander'
 import { LEVEL } from '../core/base/levels.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
+import { HELP_GROUPS } from './framework/help-groups.ts'
 
 export function addVersion(program: Command, context: Context): void {
   withJson(program.command('version'))
+    .helpGroup(HELP_GROUPS.other)
     .summary('show the version')
     .description(
-      'Shows the version of the command, and the commit that it was built from. With --json {"name", "version", "commit", "node", "level"}: the highest format level that it knows.',
+      'Shows the version of muster and the commit that it was built from. JSON output: {"name", "version", "commit", "node", "level"}. "level" is the highest supported format level.',
     )
     .action(({ json }: JsonOption) => {
       if (!json) return context.print(versionText(context))

@@ -1,4 +1,4 @@
-/** Makes the manual's pages of all verbs and all keys from their tables. */
+/** Generates the command reference and the configuration key reference of the manual. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { allHelp } from '../../scripts/manual.ts'
@@ -6,19 +6,20 @@ import { musterKeys } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
 
 export function commandsPage(): string {
-  const verbs = allHelp().map((verb) => ({ ...verb, depth: verb.path.split(' ').length }))
-  const rows = verbs
+  const commands = allHelp().map((command) => ({ ...command, depth: command.path.split(' ').length }))
+  const rows = commands
     .filter(({ depth }) => depth === 2)
     .map(({ path, about }) => `| [${path}](#${path.replaceAll(' ', '-')}) | ${about} |`)
-  const sections = verbs.map(
+  const sections = commands.map(
     ({ path, depth, help }) => `${depth > 2 ? '###' : '##'} ${path}\n\n\`\`\`text\n${help.trim()}\n\`\`\`\n`,
   )
   return `<!-- Generated from src/cli/command.ts. -->
 # Commands
 
-\`muster help VERB\` and \`man muster-VERB\` say the same.
+This page contains the help of every command. You can also read it with \`muster help COMMAND\` or \`man
+muster-COMMAND\`.
 
-| verb | does |
+| Command | Purpose |
 |---|---|
 ${rows.join('\n')}
 
@@ -30,7 +31,7 @@ interface Explained {
   readonly rows: string[]
 }
 
-/** A comment in reference.yaml explains the keys below it. A key that is itself commented out shows an example. */
+/** Parses reference.yaml. A comment describes the keys that follow it, and a commented-out key is an example. */
 function explainedKeys(): Explained[] {
   const text = readFileSync(join(import.meta.dirname, '../../config/reference.yaml'), 'utf8')
   const groups: Explained[] = []
@@ -51,7 +52,7 @@ function explainedKeys(): Explained[] {
     const isExample = mark !== undefined || key === 'token' || key === 'expect'
     groups
       .at(-1)
-      ?.rows.push(`**\`${key}\`** (${ownerOf(key)}) ${isExample ? 'such as' : 'by default'} \`${value}\``)
+      ?.rows.push(`**\`${key}\`** (${ownerOf(key)}) ${isExample ? 'example:' : 'default:'} \`${value}\``)
   }
   return groups
 }
@@ -73,14 +74,17 @@ export function keysPage(): string {
   return `<!-- Generated from config/reference.yaml and src/core/base/setting-keys.ts. -->
 # Keys
 
-All keys below \`muster:\`. Only the token is required. [reference.yaml](../config/reference.yaml) has them as a file, and
-says which files muster reads. Accounts and the network of muster's own image are [in the cloud-config](cloud-config.md).
+This page lists all configuration keys under \`muster:\`. Only the token is required.
+[reference.yaml](../config/reference.yaml) contains the same keys as a commented file, and explains which files muster
+reads. User accounts and networking for muster's own image are set [in the cloud-config](cloud-config.md).
 
-| marked | to change it once the cluster exists |
+Each key has a scope, which determines how you change it after the cluster has formed.
+
+| Scope | How to change the key |
 |---|---|
-| cluster | [set it on any server](kubernetes.md#settings-and-versions) |
-| machine | edit that machine's file, and restart muster there |
-| fixed | it cannot change |
+| cluster | [Set it on any server](kubernetes.md#settings-and-versions). |
+| machine | Edit the machine's configuration file, and restart muster on that machine. |
+| fixed | The key cannot be changed. |
 
 ${items.join('\n')}`
 }

@@ -9,13 +9,13 @@ const ROOT = join(import.meta.dirname, '../..')
 const page = (): string => `<!-- Generated from src/core/base/problem-table.ts. -->
 # Problems
 
-Each problem in \`muster status\` and \`muster doctor\` has a code, which stays the same in later releases, so scripts
-and alerts can rely on it. Its message names the case, and its hint says what to do. Some only answer a command.
-[Finding what is wrong](troubleshooting.md) says where else to look.
+Every problem in \`muster status\` and \`muster doctor\` has a code, a message that describes the problem, and a hint
+that says how to fix it. Codes are stable across releases, so scripts and alerts can rely on them. Some codes appear
+only in the response to a command. See also [Troubleshooting](troubleshooting.md).
 
-\`KIND\` stands for \`k3s\` or \`k0s\`, and the other words in capitals for a name.
+In the codes below, \`KIND\` stands for \`k3s\` or \`k0s\`. Other words in capitals stand for a name.
 
-| code | means |
+| Code | Meaning |
 |---|---|
 ${Object.entries(PROBLEMS)
   .map(([row, meaning]) => `| \`${row}\` | ${meaning} |\n`)

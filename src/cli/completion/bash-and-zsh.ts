@@ -1,4 +1,4 @@
-/** Completion for bash and zsh. */
+/** Generates the completion scripts for bash and zsh. */
 import { shellQuoted } from '../../core/base/shell-quoted.ts'
 import type {
   CompletionOption,
@@ -7,14 +7,14 @@ import type {
   CompletionWord,
 } from './completion-words.ts'
 
-/** For `eval` or ~/.local/share/bash-completion/completions. */
-export const bashScript = (verbs: readonly CompletionSubcommand[]): string => `${common(verbs)}
+/** Returns the bash script, for use with `eval` or in ~/.local/share/bash-completion/completions. */
+export const bashScript = (subcommands: readonly CompletionSubcommand[]): string => `${common(subcommands)}
 _muster() {
-  local typed=$2 before=$3 verb=muster line i lines=()
+  local typed=$2 before=$3 cmd=muster line i lines=()
   for ((i = 1; i < COMP_CWORD; i++)); do
-    if _muster_is_verb "$verb \${COMP_WORDS[i]}"; then verb="$verb \${COMP_WORDS[i]}"; fi
+    if _muster_is_command "$cmd \${COMP_WORDS[i]}"; then cmd="$cmd \${COMP_WORDS[i]}"; fi
   done
-  mapfile -t lines < <(_muster_after "$verb" "$before" "$typed")
+  mapfile -t lines < <(_muster_after "$cmd" "$before" "$typed")
   case "\${lines[0]-}" in
     :file) compopt -o filenames 2>/dev/null; mapfile -t COMPREPLY < <(compgen -f -- "$typed"); return ;;
     :directory) compopt -o filenames 2>/dev/null; mapfile -t COMPREPLY < <(compgen -d -- "$typed"); return ;;
@@ -31,16 +31,16 @@ _muster() {
 complete -F _muster muster
 `
 
-/** For `eval` after compinit, or as a file `_muster` in a folder of $fpath. */
-export const zshScript = (verbs: readonly CompletionSubcommand[]): string => `#compdef muster
-${common(verbs)}
+/** Returns the zsh script, for use with `eval` after compinit or as the file `_muster` in $fpath. */
+export const zshScript = (subcommands: readonly CompletionSubcommand[]): string => `#compdef muster
+${common(subcommands)}
 _muster() {
-  local typed=$words[CURRENT] before=$words[CURRENT-1] verb=muster word line
+  local typed=$words[CURRENT] before=$words[CURRENT-1] cmd=muster word line
   local -a lines shown
   for word in \${words[2,CURRENT-1]}; do
-    if _muster_is_verb "$verb $word"; then verb="$verb $word"; fi
+    if _muster_is_command "$cmd $word"; then cmd="$cmd $word"; fi
   done
-  lines=("\${(@f)$(_muster_after "$verb" "$before" "$typed")}")
+  lines=("\${(@f)$(_muster_after "$cmd" "$before" "$typed")}")
   case $lines[1] in
     :file) _files; return ;;
     :directory) _files -/; return ;;
@@ -58,12 +58,12 @@ if [ "\${funcstack[1]-}" = _muster ]; then _muster; else compdef _muster muster;
 `
 
 /**
- * `_muster_after VERB BEFORE TYPED` prints candidates for TYPED, each with a tab and its description, or
- * `:file`, `:node` and so on, for the shell to look up.
+ * Returns the functions that bash and zsh share. `_muster_after COMMAND PREVIOUS TYPED` prints one candidate per line
+ * with a tab and its description, or a marker such as `:file` or `:node` that the caller expands.
  */
-const common = (verbs: readonly CompletionSubcommand[]): string => `_muster_is_verb() {
+const common = (subcommands: readonly CompletionSubcommand[]): string => `_muster_is_command() {
   case "$1" in
-    ${verbs.map(({ path }) => shellQuoted(path)).join(' | ')}) return 0 ;;
+    ${subcommands.map(({ path }) => shellQuoted(path)).join(' | ')}) return 0 ;;
   esac
   return 1
 }
@@ -75,27 +75,27 @@ _muster_clusters() {
 }
 _muster_after() {
   case "$1 $2" in
-${verbs.flatMap(({ path, options }) => options.flatMap((option) => valueRules(path, option))).join('\n')}
+${subcommands.flatMap(({ path, options }) => options.flatMap((option) => valueRules(path, option))).join('\n')}
   esac
   case "$3" in
     -*) case "$1" in
-${verbs.map(({ path, options }) => `      ${shellQuoted(path)}) ${listed(options)} ;;`).join('\n')}
+${subcommands.map(({ path, options }) => `      ${shellQuoted(path)}) ${listed(options)} ;;`).join('\n')}
     esac ;;
     *) case "$1" in
-${verbs.flatMap((verb) => following(verb)).join('\n')}
+${subcommands.flatMap((cmd) => following(cmd)).join('\n')}
     esac ;;
   esac
 }`
 
 const valueRules = (path: string, { word, value }: CompletionOption): string[] =>
-  value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${said(value)}; return ;;`]
+  value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${candidates(value)}; return ;;`]
 
-function following({ path, verbs, takes }: CompletionSubcommand): string[] {
-  if (verbs.length > 0) return [`      ${shellQuoted(path)}) ${listed(verbs)} ;;`]
-  return takes === null ? [] : [`      ${shellQuoted(path)}) ${said(takes)} ;;`]
+function following({ path, subcommands, takes }: CompletionSubcommand): string[] {
+  if (subcommands.length > 0) return [`      ${shellQuoted(path)}) ${listed(subcommands)} ;;`]
+  return takes === null ? [] : [`      ${shellQuoted(path)}) ${candidates(takes)} ;;`]
 }
 
-const said = (value: CompletionValue): string =>
+const candidates = (value: CompletionValue): string =>
   typeof value === 'string' ? `echo :${value}` : listed(value.map((word) => ({ word, about: word })))
 
 const listed = (words: readonly CompletionWord[]): string =>

@@ -1,4 +1,4 @@
-/** What shells complete, from the verbs' own declarations. */
+/** Extracts the completion candidates from the command definitions. */
 import type { Argument, Command, Option } from 'commander'
 
 export interface CompletionWord {
@@ -6,7 +6,7 @@ export interface CompletionWord {
   readonly about: string
 }
 
-/** Words, or what the shell looks up. `text`: nothing to complete. */
+/** The candidates for a value: a fixed list, or a category that the shell looks up. `text` has no candidates. */
 export type CompletionValue = readonly string[] | 'file' | 'directory' | 'node' | 'cluster' | 'text'
 
 export interface CompletionOption extends CompletionWord {
@@ -14,10 +14,10 @@ export interface CompletionOption extends CompletionWord {
 }
 
 export interface CompletionSubcommand {
-  /** `muster token new`. */
+  /** The full command name, such as `muster token new`. */
   readonly path: string
   readonly about: string
-  readonly verbs: readonly CompletionWord[]
+  readonly subcommands: readonly CompletionWord[]
   readonly options: readonly CompletionOption[]
   readonly takes: CompletionValue | null
 }
@@ -29,16 +29,16 @@ export function subcommandsOf(
 ): CompletionSubcommand[] {
   const help = program.createHelp()
   const commands = help.visibleCommands(program)
-  const verbs = commands.map((verb) => ({ word: verb.name(), about: verb.summary() }))
+  const subcommands = commands.map((command) => ({ word: command.name(), about: command.summary() }))
   const [argument] = program.registeredArguments
   const own: CompletionSubcommand = {
     path,
     about: program.summary() || program.description(),
-    verbs,
+    subcommands,
     options: help.visibleOptions(program).flatMap(wordsOf),
     takes: argument === undefined ? null : argumentValue(argument, root),
   }
-  return [own, ...commands.flatMap((verb) => subcommandsOf(verb, `${path} ${verb.name()}`, root))]
+  return [own, ...commands.flatMap((command) => subcommandsOf(command, `${path} ${command.name()}`, root))]
 }
 
 function wordsOf(option: Option): CompletionOption[] {
@@ -50,11 +50,11 @@ function wordsOf(option: Option): CompletionOption[] {
 }
 
 function argumentValue(argument: Argument, root: Command): CompletionValue {
-  if (argument.name() === 'verb') return root.commands.map((verb) => verb.name())
+  if (argument.name() === 'topic') return root.commands.map((command) => command.name())
   return argument.argChoices ?? kindOf(argument.name())
 }
 
-/** By the placeholder in the help, such as `<file>`. */
+/** Infers the type of a value from its placeholder in the help, such as `<file>`. */
 function kindOf(placeholder: string): CompletionValue {
   switch (placeholder) {
     case 'file':

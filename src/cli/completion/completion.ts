@@ -1,5 +1,8 @@
+/** Implements `muster completion`. */
+
 import { Argument, type Command } from 'commander'
 import type { Context } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { bashScript, zshScript } from './bash-and-zsh.ts'
 import { subcommandsOf } from './completion-words.ts'
 import { fishScript } from './fish.ts'
@@ -8,20 +11,23 @@ const SCRIPTS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 type Shell = keyof typeof SCRIPTS
 
 const HELP = `
-The Debian package and the tarball install these scripts. Elsewhere, run once:
+The Debian package and the tarball install these scripts. For other installations, run one of these commands once:
   bash   muster completion bash > ~/.local/share/bash-completion/completions/muster
   zsh    muster completion zsh > ~/.zfunc/_muster     with ~/.zfunc in $fpath, before compinit
   fish   muster completion fish > ~/.config/fish/completions/muster.fish
 
-If a daemon answers, the names of machines are completed too.`
+Machine names are completed too if the daemon is reachable.`
 
-/** Add it last: it needs the other verbs. */
+/** Registers the command. Generating a script requires all other commands to be loaded. */
 export function addCompletion(program: Command, context: Context): void {
   program
     .command('completion')
-    .addArgument(new Argument('<shell>', 'the shell').choices(Object.keys(SCRIPTS)))
-    .summary('print the script for completion in your shell')
-    .description('Prints a script that lets bash, zsh or fish complete the command lines of muster.')
+    .addArgument(
+      new Argument('<shell>', 'the shell to generate the script for').choices(Object.keys(SCRIPTS)),
+    )
+    .helpGroup(HELP_GROUPS.other)
+    .summary('print a shell completion script')
+    .description('Prints the completion script for bash, zsh or fish.')
     .addHelpText('after', HELP)
     .action((shell: Shell) => context.print(SCRIPTS[shell](subcommandsOf(program)).trimEnd()))
 }

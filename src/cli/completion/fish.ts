@@ -1,33 +1,33 @@
-/** Completion for fish: one rule for each word. */
+/** Generates the completion script for fish, with one rule per subcommand and option. */
 import type { CompletionOption, CompletionSubcommand, CompletionValue } from './completion-words.ts'
 
-/** For `source`, or ~/.config/fish/completions. */
-export const fishScript = (verbs: readonly CompletionSubcommand[]): string => `function __muster_nodes
+/** Returns the fish script, for use with `source` or in ~/.config/fish/completions. */
+export const fishScript = (subcommands: readonly CompletionSubcommand[]): string => `function __muster_nodes
   muster node list 2>/dev/null | sed -n '2,$s/ .*//p'
 end
 function __muster_clusters
   muster context list 2>/dev/null | sed -n '2,$s/ .*//p'
 end
 function __muster_at
-  set -l verb muster
+  set -l cmd muster
   set -l words (commandline -opc)
   set -e words[1]
   for word in $words
-    if contains -- "$verb $word" ${verbs.map(({ path }) => quoted(path)).join(' ')}
-      set verb "$verb $word"
+    if contains -- "$cmd $word" ${subcommands.map(({ path }) => quoted(path)).join(' ')}
+      set cmd "$cmd $word"
     end
   end
-  test "$verb" = "$argv[1]"
+  test "$cmd" = "$argv[1]"
 end
 complete -c muster -f
-${verbs.flatMap(rulesOf).join('\n')}
+${subcommands.flatMap(rulesOf).join('\n')}
 `
 
-function rulesOf({ path, verbs, options, takes }: CompletionSubcommand): string[] {
+function rulesOf({ path, subcommands, options, takes }: CompletionSubcommand): string[] {
   const at = `complete -c muster -n ${quoted(`__muster_at ${quoted(path)}`)}`
   return [
-    ...verbs.map(({ word, about }) => `${at} -a ${quoted(word)} -d ${quoted(about)}`),
-    ...(verbs.length > 0 || takes === null || takes === 'text' ? [] : [`${at} ${said(takes)}`]),
+    ...subcommands.map(({ word, about }) => `${at} -a ${quoted(word)} -d ${quoted(about)}`),
+    ...(subcommands.length > 0 || takes === null || takes === 'text' ? [] : [`${at} ${candidates(takes)}`]),
     ...options.map((option) => `${at} ${optionRule(option)}`),
   ]
 }
@@ -36,10 +36,10 @@ const optionRule = ({ word, about, value }: CompletionOption): string =>
   [
     word.startsWith('--') ? `-l ${word.slice(2)}` : `-s ${word.slice(1)}`,
     `-d ${quoted(about)}`,
-    ...(value === null ? [] : [value === 'text' ? '-x' : `-r ${said(value)}`]),
+    ...(value === null ? [] : [value === 'text' ? '-x' : `-r ${candidates(value)}`]),
   ].join(' ')
 
-function said(value: Exclude<CompletionValue, 'text'>): string {
+function candidates(value: Exclude<CompletionValue, 'text'>): string {
   switch (value) {
     case 'file':
       return '-F'

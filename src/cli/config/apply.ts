@@ -1,3 +1,5 @@
+/** Implements `muster config apply`, which sets the cluster settings from files. */
+
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
@@ -29,13 +31,15 @@ import {
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 const HELP = `${COMMAND_HELP}
-Keys that the files leave out go back to their defaults. You are asked about these separately; --keep keeps them, and with
---yes alone they are reset and listed. A list is one key: if a file has it, it replaces the cluster's. The keys of operators
-and readers stay, the manifests, failover_after and volume_backups, and so do distribution.version and distribution.download, unless you add
---allow-downgrade. To change a single setting, use \`muster config set KEY VALUE\`.
+Keys that the files omit are reset to their defaults, after a separate confirmation. With --keep they keep their current
+values. With --yes alone they are reset and listed. A list in a file replaces the cluster's whole list.
 
-With --dry-run --json {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}: the
-first list has internal names, the second the keys of the configuration. Secrets are hidden.
+Some settings are kept even if the files omit them: operator and reader keys, manifests, failover_after and
+volume_backups. distribution.version and distribution.download are also kept, unless you pass --allow-downgrade. To
+change a single setting, use \`muster config set KEY VALUE\`.
+
+JSON output with --dry-run: {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}.
+"changes" uses internal names, and "settings" uses configuration keys. Secrets are redacted.
 
 Examples:
   muster config apply --dry-run /etc/muster/muster.yaml
@@ -44,12 +48,12 @@ Examples:
 
 export function addConfigApply(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('apply')))
-    .option('--keep', 'keep the settings that the files leave out')
+    .option('--keep', 'keep the current values of settings that the files omit')
     .summary('apply a configuration file to the whole cluster')
     .description(
-      'Applies the cluster’s settings in the file to all machines, and ignores settings of a single machine. Changed settings or versions of k3s are rolled out, one machine after another.',
+      'Applies the cluster settings in the files to all machines, and ignores per-machine settings. Changes to the k3s settings or version are rolled out one machine at a time.',
     )
-    .argument('<file...>', 'configuration files, as `muster up` reads them')
+    .argument('<file...>', 'configuration files in the format that `muster up` reads')
     .addHelpText('after', HELP)
     .action((files: string[], options: ApplyOptions) => apply(files, options, context))
 }
@@ -65,7 +69,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   const stays: readonly string[] = settingsWhere(
     ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
-  // Downloads of the old version are useless once the file has another version.
+  // Do not keep the old version's download URLs if the file sets another version.
   const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
   const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
   const kept = keepingCurrent(current, cluster, keepable)
@@ -84,7 +88,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
     const about = (change: SettingChange): string =>
-      resets.some(({ key }) => key === change.key) ? BACK : ''
+      resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
     const more = { changes: plannedChanges(current, wanted, unsaid) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
@@ -134,9 +138,9 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
     context.remark('The daemon runs an older muster, so only the token’s network name was checked.')
 }
 
-const BACK = ' (reset to the default: no file sets it)'
+const RESET_NOTE = ' (reset to the default: no file sets it)'
 
-/** @param settings by internal names: `admission`, `k3s.version` */
+/** Returns `wanted` with the listed settings at their current values. The list has internal names: `k3s.version`. */
 function keepingCurrent(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -150,13 +154,13 @@ function keepingCurrent(
   return { ...kept, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
 }
 
-/** `into` with the value of `from` at this path, if both have one. */
+/** Copies the value at a path from `from` into a copy of `into`. Does nothing if the path does not exist. */
 function withSetting(into: unknown, from: unknown, [name = '', ...rest]: readonly string[]): unknown {
   if (!isRecord(into) || !isRecord(from) || !(name in from)) return into
   return { ...into, [name]: rest.length === 0 ? from[name] : withSetting(into[name], from[name], rest) }
 }
 
-/** By internal names, for scripts. */
+/** Lists the changes by their internal names, for the JSON output. */
 function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: readonly string[]): object[] {
   const differing = (before: object, after: object, prefix: string): object[] =>
     Object.entries(after).flatMap(([name, now]: [string, unknown]) => {
@@ -166,7 +170,7 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  // Scripts know these two by the names that they were released with.
+  // The JSON output keeps `operators` and `k3s.failoverAfterMs` in their released form.
   const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
     ...others,
     operators: writtenKeys({ ...others, readers }),
@@ -175,7 +179,7 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
   return differing(flat(from), flat(to), '')
 }
 
-/** Arguments and environment may contain secrets. */
+/** Redacts secrets in k3s arguments and environment variables. */
 const showable = (value: unknown): unknown => (isArguments(value) ? withoutSecrets(value) : value)
 
 const isArguments = (value: unknown): value is K3sArguments =>

@@ -1,4 +1,4 @@
-/** Changes the cluster's settings: shows the difference, asks, sends. */
+/** Changes the cluster settings: shows the diff, asks for confirmation and sends the command. */
 
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
@@ -35,35 +35,32 @@ export interface ChangeOptions extends CommandOptions {
   readonly dryRun?: true
   readonly acceptDowntime?: true
   readonly allowDowngrade?: true
-  /** Set by `muster rollout rollback`, which is not told how to undo itself. */
+  /** Set by `muster rollout rollback`, to suppress the hint about how to roll the change back. */
   readonly isRollback?: true
 }
 
 export const CHANGE_HELP = `
-With --dry-run --json {"settings": [{"key", "from", "to"}]}; secrets are hidden.`
+JSON output with --dry-run: {"settings": [{"key", "from", "to"}]}. Secrets are redacted.`
 
 export const withChangeOptions = (command: CliCommand): CliCommand =>
   withYesOption(withCommandOptions(command))
-    .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
-    .option(
-      '--accept-downtime',
-      'even if too few servers are left, and the cluster is down while one restarts',
-    )
+    .option('--dry-run', 'show and validate the changes without applying them')
+    .option('--accept-downtime', 'continue even if restarting a server makes the cluster unavailable')
 
-/** For the verbs that can change the version. */
+/** Adds --allow-downgrade to a command that can change the Kubernetes version. */
 export const withDowngradeOption = (command: CliCommand): CliCommand =>
-  command.option(DOWNGRADE_FLAG, 'even if k3s or k0s goes back to an older release of the same minor version')
+  command.option(DOWNGRADE_FLAG, 'allow a downgrade of k3s or k0s within the same minor version')
 
 interface ChangeTexts {
   readonly about?: (change: SettingChange) => string
-  /** For --dry-run --json. */
+  /** Extra fields for the JSON output of a dry run. */
   readonly more?: object
-  /** Before the question. */
+  /** A note that is shown before the confirmation prompt. */
   readonly remark?: string
   readonly unchanged?: string
-  /** The texts that the change brings. */
+  /** The manifests to upload with the change. */
   readonly manifests?: readonly LocalManifest[]
-  /** After the yes. */
+  /** Runs after the user has confirmed and before the change is sent. */
   readonly prepare?: () => Promise<void>
 }
 
@@ -128,7 +125,7 @@ export const diffLines = (
 const isRollout = (current: ClusterSettings, wanted: ClusterSettings): boolean =>
   needsRollout(current.k3s, wanted.k3s)
 
-/** Servers refuse to go back a minor version, which may not read what the newer one wrote. */
+/** Detects a minor version upgrade. It is irreversible, because the older version may not read the newer data. */
 async function isIrreversible(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -141,7 +138,7 @@ async function isIrreversible(
   return from !== null && isStepBack(to, from)
 }
 
-/** What the change does, for the question. Throws if it goes back to an older version unasked. */
+/** Describes the effects of a change for the prompt. Throws for a downgrade without --allow-downgrade. */
 export async function effectLines(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -155,15 +152,15 @@ export async function effectLines(
     options.allowDowngrade === true,
     client,
   )
-  const isForGood = await isIrreversible(current, wanted, options, context)
+  const isPermanent = await isIrreversible(current, wanted, options, context)
   return [
     ...restartLines(current, wanted, running),
     ...warnings,
-    ...(isForGood ? ['You can only return to the older minor version with a snapshot from before.'] : []),
+    ...(isPermanent ? ['You can only return to the older minor version with a snapshot from before.'] : []),
   ]
 }
 
-/** Such as what Kubernetes will refuse in a manifest. */
+/** Prints configuration warnings, for example about a manifest that Kubernetes will reject. */
 export function warningAdvice(advice: readonly HostProblem[], context: Context): void {
   for (const { message, hint } of advice) context.remark(`warning: ${message}; ${hint}`)
 }
@@ -180,14 +177,14 @@ export async function uploadManifests(
   }
 }
 
-/** @param current as the user saw it */
+/** Sends the new settings and prints the result. `current` must be the settings that the user reviewed. */
 export async function sendAndPrintSettings(
   current: ClusterSettings,
   wanted: ClusterSettings,
   options: ChangeOptions,
   context: Context,
 ): Promise<void> {
-  const isForGood = await isIrreversible(current, wanted, options, context)
+  const isPermanent = await isIrreversible(current, wanted, options, context)
   const message = await sendSettings(current, wanted, options, context)
   const settings = changesBetween(current, wanted)
   if (options.json === true) return context.printJson({ ok: true, message, settings })
@@ -197,7 +194,7 @@ export async function sendAndPrintSettings(
       `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. The file that \`muster kubeconfig\` prints already works before that.`,
     )
   if (!isRollout(current, wanted)) return
-  const back = isForGood || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
+  const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
   context.remark(`\`muster rollout status --watch\` shows the progress${back}.`)
 }
 
@@ -207,7 +204,7 @@ export async function sendSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
-  // Settings of k3s are sent as a whole, which would undo somebody else's change.
+  // The k3s settings are sent as a whole, so they would overwrite a concurrent change.
   if (!isDeepStrictEqual((await context.connect(options).settings()).settings, current))
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -223,7 +220,7 @@ export async function sendSettings(
   )
 }
 
-/** The changed keys, then the user's reason if there is room. */
+/** Builds the reason for the history: the changed keys and --why, or only --why if both do not fit. */
 function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
   const keys = new Set(
     changes.map(({ key, to }) =>

@@ -1,3 +1,5 @@
+/** Implements `muster config check`. */
+
 import { statSync } from 'node:fs'
 import type { Command } from 'commander'
 import { type ConfigIssue, errorLine } from '../../config/config-error.ts'
@@ -14,12 +16,15 @@ import { type Context, type JsonOption, withJson } from '../framework/context.ts
 import { plain, plainly } from '../terminal/plain.ts'
 
 const HELP = `
-Without a file, in the system of \`muster image build\`, it also checks the rest of /oem/90_custom.yaml, such as \`network:\`.
-For a cloud-config that you name, it lists what the build refuses before it begins ("imageFaults"), and what only the
-build can check ("notChecked"). They do not change the exit code, because the file may be for another system.
+On an image from \`muster image build\`, running this command without a file also checks the other keys of
+/oem/90_custom.yaml, such as \`network:\`.
 
-Exit codes: 0 it is valid, 2 it has errors. With --json {"ok": true, "sources", "warnings"}, or
-{"error": {…}, "faults": [{"file", "line", "key", "message", "hint"}]}.
+If you pass a cloud-config, the command also lists errors that \`muster image build\` would report ("imageFaults"), and
+parts that only a build can check ("notChecked"). Neither affects the exit code, because the file may be meant for
+another operating system.
+
+Exit codes: 0 valid, 2 invalid. JSON output: {"ok": true, "sources", "warnings"}, or {"error": {…}, "faults": [{"file",
+"line", "key", "message", "hint"}]}.
 
 Examples:
   muster config check
@@ -31,12 +36,12 @@ export function addConfigCheck(config: Command, context: Context): void {
     .description(
       'Reads the configuration as `muster up` does, and lists every error with file, line and key.',
     )
-    .argument('[file...]', 'files to read (default: $MUSTER_CONFIG, else the places that `muster up` reads)')
+    .argument('[file...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .addHelpText('after', HELP)
     .action((files: string[], options: JsonOption) => check(files, options, context))
 }
 
-/** As the next boot would take it. @returns what is no fault */
+/** Validates this machine's cloud-config as the next boot would. Throws on errors, and returns the warnings. */
 async function checkOwnFile(): Promise<string[]> {
   const faults: ConfigIssue[] = []
   readMachineFile(`/${CLOUD_CONFIG}`, faults)
@@ -66,7 +71,8 @@ function buildErrors(file: string, isAlone: boolean): readonly ConfigIssue[] {
   }
 }
 
-const ONLY_THE_BUILD = 'its packages, and what netplan and cloud-init say: only `muster image build` has them'
+const ONLY_THE_BUILD =
+  'its packages, and validation by netplan and cloud-init; only `muster image build` checks these'
 
 async function check(
   files: readonly string[],
@@ -95,6 +101,6 @@ async function check(
     print(`${terminal.warn(`${severity}:`)} ${message}\n  hint: ${hint}`)
   }
   if (imageFaults.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const fault of imageFaults) print(plain(`  ${errorLine(fault)}`))
+  for (const issue of imageFaults) print(plain(`  ${errorLine(issue)}`))
   for (const what of notChecked) print(plain(`not checked: ${what}`))
 }

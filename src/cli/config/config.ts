@@ -1,5 +1,8 @@
+/** Registers `muster config` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addConfigApply } from './apply.ts'
 import { addConfigCheck } from './check.ts'
 import { addConfigEdit } from './edit.ts'
@@ -9,11 +12,11 @@ import { addConfigSet } from './set.ts'
 export function addConfig(program: Command, context: Context): Command {
   const config = program
     .command('config')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('check the configuration, and change settings of the cluster')
-    .description('The configuration files of this machine, and the settings that the whole cluster shares.')
+    .helpGroup(HELP_GROUPS.cluster)
+    .summary('check configuration files and change cluster settings')
+    .description('Manages the local configuration files and the settings that the whole cluster shares.')
   addConfigCheck(config, context)
   addConfigPrint(config, context)
   addConfigSet(config, context)

@@ -1,3 +1,5 @@
+/** Implements `muster config edit`. */
+
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -18,8 +20,8 @@ import {
 } from './change-settings.ts'
 
 const HELP = `${COMMAND_HELP}
-The editor is $VISUAL, else $EDITOR, else vi. Your changes are applied when you close it. If the file has errors, muster
-keeps it, and tells you where it is.
+The command uses $VISUAL, $EDITOR or vi, in that order. Your changes are applied after you close the editor. If the
+edited file has errors, muster keeps the file and prints its path.
 ${CHANGE_HELP}
 
 Example:
@@ -41,10 +43,10 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   const { settings } = await context.connect(options).settings()
   const directory = await mkdtemp(join(tmpdir(), 'muster-'))
   const file = join(directory, 'cluster.yaml')
-  // Arguments and environment may contain secrets.
+  // Only the owner may read the file, because k3s arguments and environment variables may contain secrets.
   await writeFile(file, HEAD + clusterText(settings), { mode: 0o600 })
   await openEditor(file, context)
-  // If this throws, the file stays, and the errors name it.
+  // If parsing fails, the file is kept so that the user's edits are not lost.
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
   warningAdvice(wanted.advice, context)
   try {

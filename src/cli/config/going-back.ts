@@ -1,6 +1,6 @@
 /**
- * Refuses an older k3s or k0s before anything is asked or uploaded. The leader checks that too, and knows the
- * versions of all machines.
+ * Rejects a k3s or k0s downgrade before any prompt or upload. The leader repeats the check against the versions of all
+ * machines.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -10,9 +10,9 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
 
 export interface VersionChange {
-  /** On the machine that was asked; null also if the program stays the same. */
+  /** The version on the responding machine. It is null if unknown, or if the binary does not change. */
   readonly running: string | null
-  /** For the question. */
+  /** Warnings for the confirmation prompt. */
   readonly warnings: readonly string[]
 }
 
@@ -27,7 +27,7 @@ export async function checkVersionChange(
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
   const { distribution, rollout } = await client.status()
   const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  // A mistyped version in the first configuration has never run, and is nothing to go back from.
+  // A configured version that never ran may be a typo, so replacing it does not count as a downgrade.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
   const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
     (each) => each !== null,
@@ -36,10 +36,10 @@ export async function checkVersionChange(
   if (newer !== undefined)
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${wanted.version} is an older minor version than ${newer}: going back takes a snapshot from before`,
+      `${wanted.version} is an older minor version than ${newer}: a downgrade requires restoring an earlier snapshot`,
       `an older minor version may not read what the newer one wrote: stay with ${newer}, or use a later release`,
     )
   const back = downgradeIn(current, wanted, running)
   if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.fault, back.hint)
-  return { running: distribution.version, warnings: back === null ? [] : [`Mind that ${back.fault}.`] }
+  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.fault}.`] }
 }

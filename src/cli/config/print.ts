@@ -1,3 +1,5 @@
+/** Implements `muster config print`. */
+
 import { dirname, join } from 'node:path'
 import type { Command } from 'commander'
 import { USER_DATA_COPY } from '../../config/reading/config-files.ts'
@@ -15,8 +17,8 @@ interface Options extends ConfigOption, SocketOption {
 }
 
 const HELP = `
-Exit codes: 0 it is valid, 1 there is no cluster yet, 2 it has errors (\`muster config check\` lists them too), 3 no
-daemon answers (with --plan).
+Exit codes: 0 success, 1 there is no cluster yet, 2 invalid configuration (see \`muster config check\`), 3 daemon
+unreachable (with --plan).
 
 Examples:
   muster config print
@@ -28,7 +30,7 @@ export function addConfigPrint(config: Command, context: Context): void {
     .description(
       'Prints every setting as YAML, with defaults for those that no file sets. Secrets are shown as [secret].',
     )
-    .option('--plan', 'the settings of the cluster, as a file for this machine')
+    .option('--plan', 'print the cluster settings, formatted as a configuration file')
     .addHelpText('after', HELP)
     .action((options: Options) => print(options, context))
 }

@@ -1,6 +1,6 @@
 /**
- * Finds the downloads of a new k3s or k0s by its version: puts it into the old addresses, and reads the
- * release's checksums.
+ * Derives the downloads for a new k3s or k0s version. It substitutes the version in the current URLs, and fetches the
+ * checksums of that release.
  */
 
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
@@ -28,17 +28,17 @@ export async function downloadsOfRelease(
   context: Context,
 ): Promise<ReleaseEdits> {
   const wanted = edits.findLast(({ kind, key }) => kind === 'set' && key === 'distribution.version')
-  const isSaid = (section: string): boolean => edits.some(({ key }) => `${key}.`.startsWith(`${section}.`))
-  if (k3s === null || wanted?.kind !== 'set' || isSaid('distribution.download')) return NOTHING
+  const isEdited = (section: string): boolean => edits.some(({ key }) => `${key}.`.startsWith(`${section}.`))
+  if (k3s === null || wanted?.kind !== 'set' || isEdited('distribution.download')) return NOTHING
   const [before, version] = [k3s.version, wanted.value.trim()]
-  // Values that are no release are refused later.
+  // An invalid version is rejected later, when the settings are validated.
   if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING
   if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
     // Checksums of files from an earlier upgrade would not fit the new version.
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,
-      remark: `Machines that do not have ${version} get it from a server that has, else from the official release.`,
+      remark: `Machines that do not have ${version} download it from a server, or otherwise from the official release.`,
     }
   }
   if (before === null || k3s.artefacts.length === 0) {
@@ -48,7 +48,7 @@ export async function downloadsOfRelease(
   const next = new ReleaseFiles(before, version, distribution, context)
   const download: Record<string, object> = {}
   for (const { arch, url } of k3s.artefacts) download[arch] = await next.file(url, arch)
-  const images = isSaid('distribution.images') ? null : await next.images(k3s.images)
+  const images = isEdited('distribution.images') ? null : await next.images(k3s.images)
   return {
     edits: [
       { kind: 'set', key: 'distribution.download', value: JSON.stringify(download) },
@@ -77,13 +77,13 @@ class ReleaseFiles {
   async file(url: string | null, arch: string): Promise<{ readonly url: string; readonly checksum: string }> {
     const next = url === null ? null : this.#follow(url)
     if (url === null || next === null || next === url) {
-      const where = url === null ? 'came from a file' : `has an address without its version`
-      throw this.#refused(`${this.#before} ${where}, so the address of ${this.#version} is unknown`)
+      const where = url === null ? 'came from a file' : `has a URL without its version`
+      throw this.#refused(`${this.#before} ${where}, so the URL of ${this.#version} is unknown`)
     }
     return { url: next, checksum: await this.#checksum(next, arch) }
   }
 
-  /** Archives of images that are not the release's stay as they are. */
+  /** Updates the image archives whose URL contains the version. Returns null if there are none. */
   async images(before: KubernetesSettings['images']): Promise<object[] | null> {
     const ofRelease = before.filter(({ url }) => url !== null && this.#follow(url) !== url)
     if (ofRelease.length === 0) return null
@@ -93,7 +93,7 @@ class ReleaseFiles {
         if (url === null || !ofRelease.includes(image)) return { name, ...(url && { url }), checksum: sha256 }
         const arch = ['arm64', 'arm'].find((each) => fileNameOf(url).includes(each)) ?? 'amd64'
         const file = await this.file(url, arch)
-        // Every member keeps the name without the + of the version.
+        // Archive names contain the version with - in place of +.
         const plain = (version: string): string => version.replace('+', '-')
         return { name: name.replaceAll(plain(this.#before), plain(this.#version)), ...file }
       }),
@@ -130,7 +130,7 @@ class ReleaseFiles {
     return new CliError(
       'MUSTER_E_NOT_REACHED',
       message,
-      `check the version; or give the binary as a file: \`muster k3s upgrade ./${kind}\`; or set its address too: distribution.download '{amd64: {url: …, checksum: …}}'`,
+      `check the version; or give the binary as a file: \`muster ${kind} upgrade ./${kind}\`; or set its URL too: distribution.download '{amd64: {url: …, checksum: …}}'`,
     )
   }
 }

@@ -1,11 +1,11 @@
-/** Says where new settings restart k3s or k0s. Each machine decides that itself, by its restart fingerprint. */
+/** Predicts where new settings restart k3s or k0s. Each machine makes the real decision from its fingerprint. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, withSharedOf } from '../../core/kubernetes/settings.ts'
 
 /**
- * @param running the version on the machine that was asked
- * @returns no line if nothing restarts, as for manifests and images
+ * Describes the restarts for the prompt. Changes to manifests and images restart nothing.
+ * @param running the version on the responding machine
  */
 export function restartLines(
   current: ClusterSettings,

@@ -1,4 +1,4 @@
-/** `muster config set`, `unset`, `add` and `remove`. */
+/** Implements `muster config set`, `unset`, `add` and `remove`. */
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
@@ -15,17 +15,17 @@ import {
 import { downloadsOfRelease } from './release-downloads.ts'
 
 const KEYS = `
-Keys and values are those of config/reference.yaml; \`muster config print --plan\` shows the current ones. Changed settings
-or versions of k3s are rolled out, one machine after another.
+config/reference.yaml describes all keys, and \`muster config print --plan\` shows their current values. Changes to the
+k3s settings or version are rolled out one machine at a time.
 ${CHANGE_HELP}`
 
 const SET_HELP = `${COMMAND_HELP}${KEYS}
 
-To upgrade k3s, set \`distribution.version\`: machines download that release, and \`distribution.download\` follows if it
-is set. From a file, use \`muster k3s upgrade ./k3s\`.
+To upgrade k3s, set \`distribution.version\`. The machines download that release, and muster updates
+\`distribution.download\` if it is set. To upgrade from a file, use \`muster k3s upgrade ./k3s\`.
 
-Lists and maps are written as YAML, such as '[a, b]'; any other value is taken as it is typed. To add an item to a list:
-\`muster config add distribution.args --disable=traefik\`.
+Write lists and maps as YAML, such as '[a, b]'. Other values are used literally. To append to a list, use \`muster
+config add distribution.args --disable=traefik\`.
 
 Examples:
   muster config set distribution.version v1.36.3+k3s1
@@ -37,21 +37,21 @@ const LIST_HELP = `${COMMAND_HELP}${KEYS}
 Examples:
   muster config add distribution.args --disable=traefik
   muster config remove distribution.args --disable=traefik
-  muster config remove distribution.images shop.tar         images and manifests go by their names`
+  muster config remove distribution.images shop.tar         images and manifests are removed by name`
 
 export function addConfigSet(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('set')))
     // Values may look like options: --disable=traefik.
     .allowUnknownOption()
     .usage('[options] <key> <value> [<key> <value> …]')
-    .argument('<words...>', 'keys, each with its value')
-    .summary('change single settings of the cluster')
-    .description('Changes these settings for all machines, and no others.')
+    .argument('<words...>', 'pairs of key and value')
+    .summary('change individual cluster settings')
+    .description('Changes the given settings for all machines. Other settings keep their values.')
     .addHelpText('after', SET_HELP)
     .action((words: string[], options: ChangeOptions) => change(keyValuePairs(words), options, context))
   withDowngradeOption(withChangeOptions(config.command('unset')))
     .argument('<key...>', 'keys, such as distribution.args')
-    .summary('reset settings of the cluster to their defaults')
+    .summary('reset cluster settings to their defaults')
     .description('Resets these settings to their defaults, for all machines.')
     .addHelpText('after', `${COMMAND_HELP}${KEYS}`)
     .action((keys: string[], options: ChangeOptions) =>
@@ -64,19 +64,19 @@ export function addConfigSet(config: CliCommand, context: Context): void {
   for (const kind of ['add', 'remove'] as const) {
     const what =
       kind === 'add'
-        ? 'add items to a list of the cluster’s settings'
-        : 'remove items from a list of the cluster’s settings'
-    const verb = withChangeOptions(config.command(kind))
+        ? 'add items to a list in the cluster settings'
+        : 'remove items from a list in the cluster settings'
+    const command = withChangeOptions(config.command(kind))
       // Items may look like options: --disable=traefik.
       .allowUnknownOption()
       .allowExcessArguments()
       .usage('[options] <key> <item...>')
-      .argument('<key>', 'a key with a list, such as distribution.args')
+      .argument('<key>', 'a key whose value is a list, such as distribution.args')
       .summary(what)
       .description(`${kind === 'add' ? 'Adds items to' : 'Removes items from'} a list, for all machines.`)
       .addHelpText('after', LIST_HELP)
-    verb.action((key: string, options: ChangeOptions) => {
-      const items = verb.args.slice(1)
+    command.action((key: string, options: ChangeOptions) => {
+      const items = command.args.slice(1)
       if (items.length === 0)
         throw new UsageError('no item was given', `write \`muster config ${kind} KEY ITEM\``)
       return change(
@@ -88,10 +88,10 @@ export function addConfigSet(config: CliCommand, context: Context): void {
   }
 }
 
-/** People copy keys with `muster.` before them. */
+/** Strips the `muster.` prefix, which users often copy along with a key. */
 const withoutPrefix = (key: string): string => key.replace(/^muster\./, '')
 
-/** `servers 5`, or `servers=5`. */
+/** Parses arguments of the form `servers 5` or `servers=5`. */
 function keyValuePairs(words: readonly string[]): SettingEdit[] {
   const [first, ...rest] = words
   if (first === undefined) return []

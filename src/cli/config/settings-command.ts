@@ -1,3 +1,5 @@
+/** Builds the command that changes the cluster settings. */
+
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { toOldSettings } from '../../core/old-formats/settings.ts'
@@ -5,7 +7,7 @@ import { type Command, settingsChange } from '../../core/plan/commands.ts'
 import type { Context } from '../framework/context.ts'
 import type { ChangeOptions } from './change-settings.ts'
 
-/** An operator may sign the command, so it gets the form of the cluster's level here, and not in the daemon. */
+/** The CLI converts the settings to the cluster's format level, because the daemon cannot alter a signed command. */
 export async function settingsCommand(
   current: ClusterSettings,
   wanted: ClusterSettings,

@@ -1,4 +1,4 @@
-/** The difference between two settings of a cluster, by the configuration's keys. */
+/** Compares two versions of the cluster settings, and reports the differences by configuration key. */
 import { isDeepStrictEqual } from 'node:util'
 import { stringify } from 'yaml'
 import { clusterKeys } from '../../config/cluster/cluster-keys.ts'
@@ -7,7 +7,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 
 export interface SettingChange {
   readonly key: string
-  /** Secrets are hidden; null: not set. */
+  /** The old value with secrets redacted, or null if the key was not set. */
   readonly from: unknown
   readonly to: unknown
 }
@@ -23,7 +23,7 @@ interface Both {
   readonly to: unknown
 }
 
-/** @param shown with secrets hidden, where two different ones look alike */
+/** Compares the `real` values but reports the redacted `shown` values, in which different secrets look alike. */
 function differing(key: string, real: Both, shown: Both): SettingChange[] {
   if (isDeepStrictEqual(real.from, real.to)) return []
   if (!isMap(real.from ?? real.to) || !isMap(real.to ?? real.from))
@@ -40,7 +40,7 @@ const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
 
 const inside = (value: unknown, name: string): unknown => (isMap(value) ? value[name] : undefined)
 
-/** `distribution.version: v1.35.1+k3s1 → v1.36.3+k3s1`, and a line for each item that a list gets or loses. */
+/** Formats a change as `key: old → new`. A list gets one line per added or removed item. */
 export function settingChangeLines({ key, from, to }: SettingChange): string[] {
   if (isDeepStrictEqual(from, to)) return [`${key}: a different secret`]
   if (!Array.isArray(from ?? to) || !Array.isArray(to ?? from)) {
@@ -59,5 +59,5 @@ function text(value: unknown): string {
   return stringify(value, { collectionStyle: 'flow', lineWidth: 0 }).trim().replace(CHECKSUM, '$1…')
 }
 
-/** The first 12 of 64 digits are enough for people. */
+/** Matches a SHA-256 checksum, and captures the first 12 digits for display. */
 const CHECKSUM = /\b([0-9a-f]{12})[0-9a-f]{52}\b/g

@@ -5,7 +5,7 @@ import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 
-export const VOLUMES_UNKNOWN = 'Kubernetes cannot be asked, so it is not known which volumes this affects.'
+export const VOLUMES_UNKNOWN = 'Kubernetes is unreachable, so it is not known which volumes this affects.'
 
 export function nullIfUnanswered(error: unknown): null {
   if (error instanceof DaemonApiError || error instanceof NoDaemonError) return null

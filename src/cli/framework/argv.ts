@@ -1,4 +1,6 @@
-/** Only `--cluster NAME` may come before the verb. */
+/** Preprocesses the command line before commander parses it. */
+
+/** Skips leading `--cluster NAME` options. No other option may precede the command name. */
 export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
   const [first, , ...rest] = argv
   if (first === '--cluster') return fromSubcommandOn(rest)

@@ -1,4 +1,4 @@
-/** Sends a command about the cluster: who and why, the question, the signature, the answer. */
+/** Confirms, signs and sends the commands that change the cluster, and prints their results. */
 import { hostname, userInfo } from 'node:os'
 import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
@@ -27,24 +27,25 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly allowUnchecked?: boolean
 }
 
-/** As much as the history keeps. */
+/** The maximum length of --why, which is the limit for a reason in the cluster history. */
 export const WHY_MAX = 256
 const WHO_MAX = 64
 
 export const COMMAND_HELP = `
-Run it on a server, or on any machine with an operator's --key FILE (\`muster operator --help\`): agents refuse commands
-that no operator signed. \`muster history\` shows who ran it, where and why.
+Run this command on a server, or sign it with an operator key (--key FILE) on any machine. Agents reject unsigned
+commands; see \`muster operator --help\`. \`muster history\` records who ran the command, where and why.
 
-Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
-{"ok": true, "message"}.`
+Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true,
+"message"}.`
 
 export const withCommandOptions = (command: CliCommand): CliCommand =>
   withSocket(withJson(command))
-    .option('--why <text>', 'the reason, for the history')
-    .option('--key <file>', "an operator's private key, to sign the command with")
+    .option('--why <text>', 'a reason to record in the history')
+    .option('--key <file>', 'sign the command with this operator key')
 
-/** Also for commands that ask nothing, so that a script can give it to all of them. */
-export const withYesOption = (command: CliCommand): CliCommand => command.option('--yes', 'do not ask')
+/** Adds --yes. Commands without a prompt accept it too, so that scripts can always pass it. */
+export const withYesOption = (command: CliCommand): CliCommand =>
+  command.option('--yes', 'skip the confirmation prompt')
 
 export async function confirmSendPrint(
   command: Command,
@@ -70,7 +71,7 @@ export async function confirmAndSend(
   if (isAsked) requireTerminalOrYes(context.io)
   const client = context.connect(options)
   if (isAsked) {
-    // A missing daemon or a typing error is reported before the question.
+    // Report an unreachable daemon or a mistyped machine name before the prompt.
     await requireKnownMachines(command, client)
     await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
     await raiseFor(command, options, context)
@@ -99,13 +100,13 @@ export async function sendCommand(
       '`muster status` says what it is waiting for',
     )
   const meant = withIds(command, nodes)
-  // Valid only in this cluster, and for its next few changes.
+  // The signature is valid only in this cluster generation, and only for the next few plan changes.
   return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
 }
 
 /**
- * Has the leader check a command as it would check the real one.
- * @param data for the error of --json
+ * Sends a command to the leader as a dry run, and throws if the leader rejects it.
+ * @param data extra fields for the JSON error document
  */
 export async function requireAccepted(
   command: Extract<Command, { verb: 'config' | 'manifest' | 'raise' }>,
@@ -122,20 +123,20 @@ export async function requireAccepted(
     throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
 }
 
-/** The format level that the command needs, unless the cluster has it. */
+/** Returns the format level that the command requires, or null if the cluster already has that level. */
 async function missingLevel(command: Command, client: DaemonClient): Promise<number | null> {
   const needed = levelOfCommand(command)
   return needed > FIRST_LEVEL && needed > levelOf((await client.status()).cluster) ? needed : null
 }
 
-/** Has the leader check first, so that nobody is asked in vain. @returns what a person must know */
+/** Verifies with the leader that the format level can be raised. Returns the warnings for the prompt. */
 export async function checkRaise(
   level: number,
   options: CommandOptions,
   context: Context,
 ): Promise<string[]> {
   const status = await context.connect(options).status()
-  // Its daemon does not know the command. @until 15
+  // A daemon that reports no format level does not support raising it. @until 15
   if (status.cluster.era !== null && status.cluster.level === undefined)
     throw new CliError(
       'MUSTER_E_OLDER',
@@ -146,7 +147,7 @@ export async function checkRaise(
   return raiseLines(status, level)
 }
 
-/** The lines for a command's question, if it needs a higher format level. */
+/** Returns extra lines for the confirmation prompt if the command requires a higher format level. */
 export async function levelLines(
   command: Command,
   options: CommandOptions,
@@ -158,14 +159,14 @@ export async function levelLines(
     : [`This needs format level ${level}.`, ...(await checkRaise(level, options, context))]
 }
 
-/** Only after a yes to those lines: --yes agrees to the command, and not to a step that nobody can take back. */
+/** Raises the format level if the command requires it. This is irreversible, so --yes alone must not trigger it. */
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
   const level = await missingLevel(command, context.connect(options))
   if (level !== null)
     context.remark(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
 }
 
-/** With more, the hint does not list them. */
+/** The maximum number of machine names that a hint lists. */
 const NAMED_MAX = 20
 
 async function requireKnownMachines(
@@ -177,7 +178,7 @@ async function requireKnownMachines(
     'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
   if (unknown.length === 0) return
-  // Machines that left, which can still be revoked, are only in the history.
+  // Former members can still be revoked, but their names appear only in the history.
   const past = await client.history()
   const word = unknown.find(
     (each) =>
@@ -189,7 +190,7 @@ async function requireKnownMachines(
   throw new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, hint)
 }
 
-/** By name, by the beginning or end of the ID, or by the host name if the node's name has a suffix. */
+/** Finds machines by name, by ID prefix or suffix, or by host name if the node name has an ID suffix. */
 export function machinesNamed(word: string, nodes: readonly StatusNode[]): StatusNode[] {
   const plainly = nodes.filter(({ id, name }) => name === word || id.startsWith(word))
   if (plainly.length > 0) return plainly
@@ -202,8 +203,8 @@ export function machinesNamed(word: string, nodes: readonly StatusNode[]): Statu
 }
 
 /**
- * In a signed command the server cannot resolve short names: `…WiP1yS`, as the status shows it, or `pi` for
- * the node `pi-x7kq`.
+ * Replaces abbreviations, such as `…WiP1yS` or `pi` for `pi-x7kq`, with node IDs. The server cannot do this for a
+ * signed command without invalidating the signature.
  */
 function withIds(command: Command, nodes: readonly StatusNode[]): Command {
   return withMachines(command, (word) => {
@@ -213,7 +214,7 @@ function withIds(command: Command, nodes: readonly StatusNode[]): Command {
   })
 }
 
-/** Replaces each word of the command that names a machine. */
+/** Returns the command with `idFor` applied to each of its machine arguments. */
 export function withMachines(command: Command, idFor: (word: string) => string): Command {
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
@@ -221,7 +222,7 @@ export function withMachines(command: Command, idFor: (word: string) => string):
     : command
 }
 
-/** To be checked before anything is asked. */
+/** Validates --why and loads the operator key. Call this before prompting, so that errors appear first. */
 export function reasonAndKeyOf(
   options: CommandOptions,
   context: Context,
@@ -233,7 +234,7 @@ export function reasonAndKeyOf(
   return { why, key: context.keyFor(options) }
 }
 
-/** It proves nothing: whoever may open the socket may command. */
+/** Returns `user@host` for the history. It is not authenticated: access to the socket is what authorizes a user. */
 export function whoAmI(): string {
   let user: string
   try {

@@ -1,4 +1,4 @@
-/** A command about the cluster, for its verb and its button of `muster dashboard`. */
+/** Describes a cluster command declaratively, so that the CLI and the dashboard can both offer it. */
 
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
@@ -22,19 +22,19 @@ export interface CommandSpec {
   readonly summary: string
   readonly description: string
   readonly args: Readonly<Record<string, string>>
-  /** Without `--`. */
+  /** The help text of each boolean flag, keyed by the flag's name without `--`. */
   readonly flags: Readonly<Record<string, string>>
-  /** What will happen, if no other command can undo it. */
+  /** Returns the confirmation prompt. It is null for commands that need no confirmation. */
   readonly question: ((...names: readonly string[]) => string) | null
-  /** Asked at a terminal only. Scripts get it with the answer. */
+  /** Returns a warning to confirm at a terminal. Scripts are not prompted, and get the warning in the response. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
-  /** The machine of the first argument leaves the cluster, with its volumes. */
+  /** Set if the machine named by the first argument leaves the cluster, which affects its volumes. */
   readonly departure?: Departure
   /** The command waits while the cluster refuses it for a temporary reason. */
   readonly waits?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
-  /** @returns false to send the command after all */
+  /** Handles special cases in the CLI. Returns false if the command should be sent as usual. */
   readonly runInstead?: (
     flags: ReadonlySet<string>,
     options: CommandOptions,
@@ -51,7 +51,7 @@ export async function warningOf(
   return warning === undefined ? null : warning(await context.connect(options).status(), ...names)
 }
 
-/** What a machine's departure does to volumes and encrypted disks. */
+/** Describes how a machine's departure affects volumes and encrypted disks. */
 export async function departureEffects(
   departure: CommandSpec['departure'],
   [word = '']: readonly string[],
@@ -61,12 +61,12 @@ export async function departureEffects(
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
-  // The command itself reports a daemon that is missing, and a name that is wrong.
+  // An unreachable daemon or an unknown name is reported later, when the command is sent.
   const status = await client.status().catch(nullIfUnanswered)
   const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
   const [machine, ...others] = machinesNamed(word, members)
   if (status === null || machine === undefined || others.length > 0) return []
-  // A machine that is revoked is not to be trusted, and must go at once.
+  // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately.
   if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
   const lines = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
   return [...lines, ...(await featureWarnings(client, [machine.id]))]
@@ -74,11 +74,13 @@ export async function departureEffects(
 
 export function addClusterCommand(
   group: CliCommand,
-  verb: string,
+  commandName: string,
   spec: CommandSpec,
   context: Context,
 ): void {
-  const command = withCommandOptions(group.command(verb)).summary(spec.summary).description(spec.description)
+  const command = withCommandOptions(group.command(commandName))
+    .summary(spec.summary)
+    .description(spec.description)
   withYesOption(command)
   for (const [name, help] of Object.entries(spec.args)) command.argument(`<${name}>`, help)
   for (const [flag, help] of Object.entries(spec.flags)) command.option(`--${flag}`, help)

@@ -1,4 +1,4 @@
-/** What every verb gets. */
+/** Defines the context that every command receives, and the options that commands share. */
 
 import type { Command } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -12,23 +12,23 @@ import type { CliFeature } from './feature.ts'
 export interface Context {
   readonly io: Io
   readonly features: readonly CliFeature[]
-  /** Of the release, as in the names of its packages: 0.2.0. */
+  /** The release version as it appears in package names, such as 0.2.0. */
   readonly version: string
-  /** With the commit, where that is known: 0.2.0+1a2b3c4d. */
+  /** The version including the commit if known, such as 0.2.0+1a2b3c4d. */
   readonly build: string
   readonly terminal: Terminal
   print(text: string): void
-  /** The one document of `--json`. */
+  /** Prints the JSON document for `--json` on stdout. */
   printJson(document: unknown): void
-  /** On stderr, sanitized. */
+  /** Prints a sanitized note or warning on stderr. */
   remark(text: string): void
   end(exitCode: number): void
   useRemoteCluster(elsewhere: RemoteCluster | null): void
-  /** To the daemon here, or the chosen cluster. */
+  /** Returns a client for the selected remote cluster, or otherwise for the local daemon. */
   connect(options: SocketOption): DaemonClient
-  /** That of --key, else of the chosen cluster. */
+  /** Returns the operator key from --key, or otherwise the key of the selected remote cluster. */
   keyFor(options: KeyOption): OperatorKey | null
-  /** Null for the daemon of this machine. */
+  /** Returns the name of the selected remote cluster, or null when the local daemon is used. */
   cluster(): string | null
 }
 

@@ -1,6 +1,8 @@
+/** Defines the exit codes and error types of the CLI. */
+
 import { HintedError } from '../../core/base/hinted-error.ts'
 
-/** `notRun`: the command of `muster run` did not start; as in `timeout`. */
+/** `notRun` means that `muster run` never started its command. timeout(1) uses 125 in the same way. */
 export const EXIT = { fine: 0, failed: 1, usage: 2, noDaemon: 3, notRun: 125 } as const
 
 export class UsageError extends HintedError {

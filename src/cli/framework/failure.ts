@@ -21,16 +21,16 @@ export interface Explanation {
   readonly hint: string
 }
 
-/** Null: unexpected. */
+/** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
   if (error instanceof CliError) {
     return failure(error.code === 'MUSTER_E_NOT_RUN' ? EXIT.notRun : EXIT.failed, error, error.data)
   }
   if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)
   if (error instanceof ConfigError) {
-    const explanations = error.faults.map((fault) => ({
-      message: [locationText(fault), fault.message].filter((part) => part !== '').join(': '),
-      hint: fault.hint,
+    const explanations = error.faults.map((issue) => ({
+      message: [locationText(issue), issue.message].filter((part) => part !== '').join(': '),
+      hint: issue.hint,
     }))
     return { ...failure(EXIT.usage, error, { faults: error.faults }), explanations }
   }

@@ -1,8 +1,10 @@
+/** Builds the warnings that are shown before the format level is raised. */
+
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import { plain } from '../terminal/plain.ts'
 
-/** The names of the members with a slot whose muster is not known to read that level. */
+/** Lists the members whose fallback or recovery slot may contain a muster that is too old for the level. */
 export function olderSlots(
   { nodes }: StatusDocument,
   level: number,
@@ -28,13 +30,17 @@ export function olderSlotLines(status: StatusDocument, level: number): string[] 
     ...about(
       'other slot',
       fallback,
-      'A machine that falls back to it keeps its data, but takes no part until it boots the newer system, and a rollback to it is refused. The next `muster upgrade` replaces that slot.',
+      'A machine that falls back to that slot keeps its data, but cannot rejoin until it boots the newer system. Rollbacks to that slot are refused. The next `muster upgrade` replaces it.',
     ),
-    ...about('recovery system', recovery, 'A machine that boots it shows as silent, not as in recovery.'),
+    ...about(
+      'recovery system',
+      recovery,
+      'A machine that boots it shows as unreachable, not as in recovery.',
+    ),
   ]
 }
 
 export const raiseLines = (status: StatusDocument, level: number): string[] => [
-  `The cluster’s format level goes from ${levelOf(status.cluster)} to ${level}, for good: no machine can go back to an older muster, and none with an older one can join. Nothing restarts.`,
+  `The cluster’s format level goes from ${levelOf(status.cluster)} to ${level}. This cannot be undone: machines can no longer run or join with an older muster. Nothing restarts.`,
   ...olderSlotLines(status, level),
 ]

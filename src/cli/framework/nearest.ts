@@ -1,3 +1,5 @@
+/** Builds a "did you mean" hint for a mistyped word. */
+
 import { distance } from 'fastest-levenshtein'
 
 export function nearest(text: string, known: readonly string[], kind: string): string {

@@ -1,4 +1,4 @@
-/** The program `muster`: loads a verb, runs it, reports errors. */
+/** Builds the CLI, loads and runs the requested command, and reports errors. */
 
 import { Command, CommanderError } from 'commander'
 import { chooseCluster } from '../sites/choose-cluster.ts'
@@ -9,26 +9,34 @@ import { fromSubcommandOn, resolveAlias } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
 import type { CliFeature } from './feature.ts'
+import { groupItems } from './help-groups.ts'
 import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
 
 const HELP = `
-Exit codes: 0 fine, 1 it failed, 2 wrong usage or configuration, 3 no daemon answers.
-With --json stdout is exactly one document; for an error it is {"error": {"code", "message", "hint"}}, and stderr has the
-same in words.
+To manage a remote cluster, register it with \`muster context add\`, then run \`muster --cluster NAME COMMAND\`. These
+commands only work locally: up, doctor, boot, disk, adopt, reset, image, bundle, and run without --all.
 
-Ports to open between the machines: 7946/tcp and 7946/udp, 51871/udp, 5353/udp, and everything on the interface muster0
-and from the range of pods.
+These former command names still work as aliases:
+  act run       muster run
+  act list      muster lock list
+  act break     muster lock break
+  act output    muster rollout output
+  page          muster dashboard
 
-To update or remove muster, see docs/updating-muster.md and docs/installing.md, which the packages put into
-share/doc/muster below /usr or /usr/local.
+Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 daemon unreachable. With --json, stdout contains
+exactly one JSON document. Errors have the form {"error": {"code", "message", "hint"}}, and are also printed as text on
+stderr.
 
-From your own computer: \`muster context add\` a cluster, then \`muster --cluster NAME VERB\`. That works for all verbs
-but up, doctor, boot, disk, adopt, reset, image, bundle, and run without --all: those act on the machine where you type them.
+Open these ports between the machines: 7946/tcp, 7946/udp, 51871/udp and 5353/udp. Also allow all traffic on the muster0
+interface and from the pod CIDR.
 
-Environment: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS, MUSTER_LOG,
-MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
+To update or remove muster, see docs/updating-muster.md and docs/installing.md. The packages install the manual in
+share/doc/muster under /usr or /usr/local.
 
-The configuration is /etc/muster/muster.yaml, the same on all machines. It only needs the token:
+Environment variables: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS,
+MUSTER_LOG, MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
+
+All machines use the same configuration file, /etc/muster/muster.yaml. Only the token is required:
   muster: {token: muster1…}
 
 Examples:
@@ -44,7 +52,7 @@ type CommandAdder = (program: Command, context: Context) => unknown
 
 export type CommandLoaders = Readonly<Record<string, () => Promise<CommandAdder>>>
 
-/** Loading all takes most of a second on a slow core. */
+/** Selects the command modules to load. Loading all of them takes almost a second on a slow CPU. */
 function loadersNeededFor(
   argv: readonly string[],
   lists: readonly CommandLoaders[],
@@ -57,7 +65,7 @@ function loadersNeededFor(
 }
 
 export async function runCli(
-  verbs: CommandLoaders,
+  loaders: CommandLoaders,
   given: readonly string[],
   version: string,
   io: Io,
@@ -75,7 +83,7 @@ export async function runCli(
     },
     features,
   )
-  const program = await programOf(context, verbs, argv)
+  const program = await programOf(context, loaders, argv)
   try {
     await program.parseAsync([...argv], { from: 'user' })
     return exitCode
@@ -95,23 +103,25 @@ export async function runCli(
 
 export async function programOf(
   context: Context,
-  verbs: CommandLoaders,
+  loaders: CommandLoaders,
   argv: readonly string[] = [],
 ): Promise<Command> {
   const { stdout, stderr } = context.io
   const program = new Command('muster')
-    .usage('<verb> [options]')
+    .usage('<command> [options]')
     .description('Turns identical machines into one cluster, from one network token.')
     .version(versionText(context), '-V, --version', 'show the version')
     .option(
       '--cluster <cluster>',
-      'run the verb for this cluster of `muster context list` (default: $MUSTER_CLUSTER)',
+      'run the command against this cluster from `muster context list` (default: $MUSTER_CLUSTER)',
     )
-    .helpOption('-h, --help', 'show this help, or that of a verb')
-    .commandsGroup('Verbs:')
+    .helpOption('-h, --help', 'show this help')
+    .configureHelp({ groupItems })
     .helpCommand(false)
     .addHelpText('after', HELP)
-    .hook('preAction', (whole, verb) => chooseCluster(verb, whole.opts<ClusterOption>().cluster, context))
+    .hook('preAction', (whole, command) =>
+      chooseCluster(command, whole.opts<ClusterOption>().cluster, context),
+    )
     .exitOverride()
     .configureOutput({
       writeOut: (text) => void stdout.write(reflowed(text, helpWidth(stdout))),
@@ -123,7 +133,7 @@ export async function programOf(
       getErrHasColors: () => false,
     })
   for (const [name, load] of loadersNeededFor(argv, [
-    verbs,
+    loaders,
     ...context.features.map(({ commands }) => commands),
   ]))
     (await load())(program.commands.find((each) => each.name() === name) ?? program, context)
@@ -135,14 +145,14 @@ export async function programOf(
 
 const HELP_WIDTH = 100
 
-/** A serial console says that it has 0 columns. */
+/** Returns the width for help text. A serial console reports 0 columns, and gets the default. */
 const helpWidth = ({ columns }: Output): number => columns || HELP_WIDTH
 
 function helpFor(argv: readonly string[], program: Command): string {
   const words = ['muster']
   let group: Command | undefined = program
   for (const word of fromSubcommandOn(argv)) {
-    group = group.commands.find((verb) => verb.name() === word)
+    group = group.commands.find((command) => command.name() === word)
     if (group === undefined) break
     words.push(word)
   }

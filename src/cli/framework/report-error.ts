@@ -1,24 +1,26 @@
+/** Prints the error of a failed command. */
+
 import { CommanderError } from 'commander'
 import { plain } from '../terminal/plain.ts'
 import type { Context } from './context.ts'
 import { EXIT, UsageError } from './errors.ts'
 import { type Explanation, type Failure, failureOf } from './failure.ts'
 
-/** @param isJson also prints the one document on stdout */
+/** Prints the error on stderr, and with `isJson` also as JSON on stdout. Returns the exit code. */
 export function reportError(error: unknown, help: string, isJson: boolean, context: Context): number {
-  const failure = failureOf(withUsageError(error, help)) ?? unforeseen(error)
+  const failure = failureOf(withUsageError(error, help)) ?? unexpectedFailure(error)
   const { exitCode, code, message, hint, data, explanations } = failure
   const cluster = context.cluster()
   if (isJson) context.printJson({ error: { code, message, hint: withClusterOption(hint, cluster) }, ...data })
-  for (const { hint: said, ...rest } of explanations)
-    explain({ ...rest, hint: withClusterOption(said, cluster) }, context)
+  for (const { hint: original, ...rest } of explanations)
+    explain({ ...rest, hint: withClusterOption(original, cluster) }, context)
   return exitCode
 }
 
-/** Hints name them with `--cluster NAME` if the user asked a cluster elsewhere. */
+/** Matches the commands in a hint that need `--cluster NAME` when the user addresses a remote cluster. */
 const REMOTE_SUBCOMMANDS =
-  /`muster (?=(?:status|history|node|rollout|act (?:list|break|output)|snapshot|logs|events|upgrade|operator list|token)\b)/g
-/** The hint says on which machine to run the command: then it needs no `--cluster`. */
+  /`muster (?=(?:status|history|node|rollout|lock|act (?:list|break|output)|app|volume|level|snapshot|logs|events|upgrade|operator list|token)\b)/g
+/** Matches a hint that says on which machine to run a command. Such a hint must not get `--cluster`. */
 const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b(?:server|machine)\b/
 
 const withClusterOption = (hint: string, cluster: string | null): string =>
@@ -39,7 +41,7 @@ function withUsageError(error: unknown, help: string): unknown {
   return new UsageError(message, `see \`${help}\``)
 }
 
-function unforeseen(error: unknown): Failure {
+function unexpectedFailure(error: unknown): Failure {
   const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
   const hint = 'this is a bug in muster: please report it with these lines'
   return {

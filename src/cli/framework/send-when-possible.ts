@@ -5,7 +5,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 
-/** Long enough for a new machine to download and start Kubernetes. */
+/** The wait is long enough for a new machine to download and start Kubernetes. */
 const WAIT_MINUTES = 5
 const RETRY_MS = 500
 

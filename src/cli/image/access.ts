@@ -1,4 +1,4 @@
-/** Sees to it that somebody can get into the cluster of a disk image: nobody logs in to its machines to set that up. */
+/** Sets up operator access in a disk image, so that the user can manage the cluster without logging in. */
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { withOperators } from '../../config/image/disk-operator.ts'
@@ -15,13 +15,13 @@ import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/p
 
 export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 
-/** @returns a warning if neither an operator nor an account could get in */
+/** Returns a warning if the image allows neither remote operator access nor a login. */
 export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null {
   if (hasLogin || (namesOperators(config) && config.remote.port !== 0)) return null
-  const cure = namesOperators(config)
+  const fix = namesOperators(config)
     ? 'add `remote: {}` below `muster:`'
     : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
-  return `warning: unless the system has an account, nobody can get into this cluster, not even for a kubeconfig: ${cure}`
+  return `warning: unless the system has an account, nobody can get into this cluster, not even for a kubeconfig: ${fix}`
 }
 
 export interface Admitted {
@@ -31,18 +31,18 @@ export interface Admitted {
   readonly remarks: readonly string[]
 }
 
-/** Makes the person an operator, with the key that they already have for this cluster, or else with a new one. */
+/** Adds the user as an operator, with their existing key for this cluster or a newly generated key. */
 export async function admit(person: Person, config: NodeConfig, text: string): Promise<Admitted> {
   const { network, cluster } = config.settings
   const { all, faulty } = readContexts(person.contexts)
-  const fault = faulty.get(network)
-  if (fault !== undefined) throw fault
+  const entryError = faulty.get(network)
+  if (entryError !== undefined) throw entryError
   const known = all.get(network)?.key
   const keyFile =
     known === undefined
       ? join(dirname(resolve(person.contexts)), `${network}.pem`)
       : expandHome(known, person.behindSudo?.home)
-  // A key that a context names is never made anew: the cluster that runs would not know it.
+  // Never regenerate a key that a context refers to, because the running cluster would not accept the new key.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
@@ -54,8 +54,8 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
   const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
   const remarks = [
     isNew
-      ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: it commands the cluster.`
-      : `The file names no operators, so the machines get the key that is here: ${keyFile}.`,
+      ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
+      : `The file names no operators, so the machines get your existing key: ${keyFile}.`,
   ]
   const address = cluster.address ?? null
   if (known === undefined && address !== null) {
@@ -79,8 +79,8 @@ function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey
   } catch (error) {
     throw new CliError(
       'MUSTER_E_OPERATOR_KEY',
-      `there is no place for your key: ${errorText(error)}`,
-      'name a contexts.yaml elsewhere with MUSTER_CONTEXTS: the key goes beside it',
+      `cannot create the directory for your key: ${errorText(error)}`,
+      'set MUSTER_CONTEXTS to a contexts.yaml in a writable directory; the key is stored next to it',
     )
   }
   const key = makeOperatorKey(file)

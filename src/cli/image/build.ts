@@ -1,3 +1,5 @@
+/** Implements `muster image build`, which builds a Debian disk image. */
+
 import { rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -20,26 +22,27 @@ import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
 import { recoveryKeyFor } from './recovery-key.ts'
 
 const HELP = `
-The system is Debian 13 with today's security updates, this muster, k3s, firmware and microcode, what Longhorn and NFS
-volumes need, and some tools. Its version is the time of the build, in UTC. Two keys of the cloud-config change it:
+The image contains Debian 13 with current security updates, this version of muster, k3s, firmware, microcode, the
+prerequisites for Longhorn and NFS volumes, and some tools. Its version is the build time in UTC. You can customize it
+with two cloud-config keys:
 
-  packages: [htop, restic]    more of Debian's packages
+  packages: [htop, restic]    additional Debian packages
   image:
-    files: files              a folder beside the cloud-config, which is copied over the root
-    arch: arm64               as --arch, which wins
+    files: files              a directory next to the cloud-config, copied into /
+    arch: arm64               the architecture; --arch overrides it
     virtual: true             for virtual machines: a smaller kernel, and no firmware
-    mirror: http://…/debian   with the security updates at http://…/debian-security
+    mirror: http://…/debian   security updates come from http://…/debian-security
 
-Unless the cloud-config names operators, you get a key beside your contexts.yaml, and the machines let it in. Later builds
-take the same key. Behind sudo, key and disk image belong to you, not to root.
+If the cloud-config lists no operators, muster generates an operator key next to your contexts.yaml and authorizes it in
+the image. Later builds reuse that key. Under sudo, the key and the disk image are owned by you instead of root.
 
-With \`disk_encryption: true\` the first build shows a recovery key, and has you type it back: see docs/encryption.md.
+With \`disk_encryption: true\`, the first build shows a recovery key and asks you to retype it. See docs/encryption.md.
 
-The disk image contains the token, and the manifests with their Secrets.
-It replaces an earlier disk image of that name, but no other file. The work is done in
-TMPDIR, else in /var/tmp. MUSTER_K3S_MIRROR, http_proxy and HTTPS_PROXY count if you write them after the word sudo.
+The disk image contains the token and the manifests, including their Secrets. It overwrites an existing disk image with
+the same name, but no other kind of file. Temporary files go to TMPDIR, or to /var/tmp by default. To use
+MUSTER_K3S_MIRROR, http_proxy or HTTPS_PROXY, set them after \`sudo\` on the command line.
 
-Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or configuration. With --json {"file",
+Exit codes: 0 success, 1 a required file or program is missing or the disk is full, 2 usage or configuration error. JSON output: {"file",
 "system": {"version", "digest"}, "bytes", "remarks"}.
 
 Examples:
@@ -57,7 +60,7 @@ export function addImageBuild(image: Command, context: Context): void {
     .description('Builds a disk image with Debian, muster and k3s. Machines that boot it form their cluster.')
     .option(
       '--recovery-key <file>',
-      'for disk_encryption: take the key in this file, or write a new one there',
+      'for disk_encryption: read the recovery key from this file, or create the file with a new key',
     )
     .addHelpText('after', HELP)
     .action((file: string, options: BuildOptions) => build(file, options, context))
@@ -69,18 +72,18 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const disk = { ...read, others: read.others.filter((key) => !RECIPE_KEYS.includes(key)) }
   const { config } = disk
   const recipe = readSystemRecipe(file)
-  const faults: ConfigIssue[] = [...disk.machineErrors]
-  const releases = readReleaseSource(env, faults)
-  if (faults.length > 0) throw new ConfigError(faults)
+  const issues: ConfigIssue[] = [...disk.machineErrors]
+  const releases = readReleaseSource(env, issues)
+  if (issues.length > 0) throw new ConfigError(issues)
   if (options.recoveryKey !== undefined && !disk.isEncrypted)
     throw new UsageError(
-      `--recovery-key is for encrypted disks, and ${file} asks for none`,
+      `--recovery-key is for encrypted disks, but ${file} does not enable encryption`,
       'add `disk_encryption: true` to it',
     )
   const run = new DiskRun(disk, options, context)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
-  // All that can be known to fail does so before the minutes of work.
+  // Check all prerequisites first, because the build takes minutes.
   needDiskTools(PROCESSORS[arch].node, buildTools(arch), buildLacks(arch))
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
@@ -89,12 +92,10 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
-    run.warn(
-      'warning: a machine alone opens its disk by itself, unless `disk_encryption.tang` names a server',
-    )
+    run.warn('warning: a single machine unlocks its own disk, unless `disk_encryption.tang` names a server')
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
-  for (const remark of admitted?.remarks ?? []) run.warn(remark)
+  for (const note of admitted?.remarks ?? []) run.warn(note)
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
@@ -118,7 +119,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       run.step('letting netplan and cloud-init check the cloud-config')
       const judged = await judge(disk.review, root)
       if (judged.faults.length > 0) throw new ConfigError(judged.faults)
-      for (const remark of judged.remarks) run.warn(errorLine(remark))
+      for (const note of judged.remarks) run.warn(errorLine(note))
       return await run.makeDisk(root, wanted)
     }),
   )

@@ -1,4 +1,4 @@
-/** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
+/** Provides the options, disk creation and output that `muster image build` and `muster image make` share. */
 
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -26,34 +26,37 @@ export interface DiskOptions extends JsonOption {
 
 export const withDiskOptions = (command: Command, defaultArch: string): Command =>
   withJson(command)
-    .option('-o, --output <file>', 'the file to write (default: named after the network, in this folder)')
+    .option(
+      '-o, --output <file>',
+      'the file to write (default: named after the network, in the current directory)',
+    )
     .option('--arch <arch>', `the machines’ architecture, amd64 or arm64 (default: ${defaultArch})`)
     .option(
       '--slot <size>',
       'space for each version of the operating system, such as 4GB (default: 1.5 times the size of this one)',
     )
-    .option('--one-machine', 'only one machine will boot it: allows a token with `--expect 1`')
+    .option('--one-machine', 'allow a token with `--expect 1`, for an image that only one machine will boot')
 
 type DiskConfig = ReturnType<typeof readDiskConfig>
 
 interface Wanted {
-  /** The cloud-config, as the machines get it. */
+  /** The cloud-config text that is written to the image. */
   readonly text: string
   readonly arch: SystemArchitecture | null
   readonly replaces: boolean
-  /** The public half of the recovery key, if the disk is to be encrypted. */
+  /** The public part of the recovery key, if the disk is to be encrypted. */
   readonly recovery?: string | undefined
 }
 
 export class DiskRun {
   readonly output: string
-  /** That of --arch. */
+  /** The architecture from --arch, or null if the option was not given. */
   readonly arch: SystemArchitecture | null
   readonly #disk: DiskConfig
   readonly #context: Context
   readonly #isJson: boolean
   readonly #slotBytes: number | null
-  /** For `--json`. */
+  /** The warnings so far, which are collected for the JSON output. */
   readonly #remarks: string[] = []
   #signal: AbortSignal | null = null
   #hasProgress = false
@@ -68,7 +71,7 @@ export class DiskRun {
     for (const { message, hint } of disk.config.warnings) this.warn(`${message}; ${hint}`)
   }
 
-  /** Ctrl-C. */
+  /** A signal that is aborted when the user presses Ctrl-C. */
   get signal(): AbortSignal {
     this.#signal ??= this.#context.io.leaving()
     return this.#signal
@@ -79,7 +82,7 @@ export class DiskRun {
     this.#context.remark(text)
   }
 
-  /** One line below the step, on a terminal only. */
+  /** Updates the progress line below the current step. Does nothing if stderr is not a terminal. */
   progress(text: string): void {
     const { stderr } = this.#context.io
     if (stderr.isTTY !== true || (text === '' && !this.#hasProgress)) return
@@ -118,14 +121,14 @@ export class DiskRun {
       env: config.origin.proxies.reveal(),
       signal: this.signal,
       onStep: (step) => this.step(step),
-      onWarning: (said) => this.warn(said),
+      onWarning: (warning) => this.warn(warning),
     })
-    // `muster upgrade` reads it without sudo.
+    // Make the user the owner of the image, so that `muster upgrade` can read it without sudo.
     giveTo(await personOf(this.#context.io), this.output)
     return made
   }
 
-  /** Does the work, and says what came of it and what to do next. */
+  /** Runs the build, then prints the result and the next steps. */
   async toItsEnd(work: () => Promise<MadeDisk>): Promise<void> {
     const { print, printJson, remark, end } = this.#context
     const { signal, output } = this
@@ -149,7 +152,7 @@ export class DiskRun {
     remark('It contains the token: whoever has the file can join.')
     if (this.#disk.isEncrypted)
       remark(
-        'Each machine encrypts its disk at its first boot. This file and a stick have all secrets in clear text.',
+        'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
       )
     else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
       remark(
@@ -164,8 +167,8 @@ export class DiskRun {
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
-      [`sudo muster image stick ${file} /dev/sdX`, 'makes a stick that installs them'],
-      [`muster --cluster ${network} upgrade ${file}`, 'upgrades machines that run already'],
+      [`sudo muster image stick ${file} /dev/sdX`, 'creates a USB installer'],
+      [`muster --cluster ${network} upgrade ${file}`, 'upgrades running machines'],
     ] as const
     const width = Math.max(...next.map(([command]) => command.length))
     for (const [command, what] of next) print(`  ${command.padEnd(width)}  # ${what}`)
@@ -183,7 +186,7 @@ function architectureOf(word: string): SystemArchitecture {
   )
 }
 
-/** What to look for in the image; null if the configuration names a download. */
+/** Returns the Kubernetes binary that the image must contain, or null if it is downloaded or not needed. */
 function programOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
   const { distribution, k3s: kubernetes } = settings.cluster
   if (distribution !== 'k3s' && distribution !== 'k0s') return null

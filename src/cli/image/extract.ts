@@ -1,3 +1,5 @@
+/** Implements `muster image extract`. */
+
 import { createWriteStream } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
@@ -17,10 +19,10 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-The new file has neither the token nor the cloud-config. \`muster upgrade\` takes the disk image itself, so you need this
-only to sign the system, or to put it on a web server.
+The extracted file contains neither the token nor the cloud-config. \`muster upgrade\` accepts disk images directly, so
+you only need this command to sign the operating system or to publish it on a web server.
 
-Exit codes: 0 done, 1 it failed, 2 wrong usage. With --json {"file", "sha256"}.
+Exit codes: 0 success, 1 failure, 2 usage error. JSON output: {"file", "sha256"}.
 
 Example:
   muster image extract shop-12.img system.img`
@@ -33,7 +35,7 @@ export function addImageExtract(image: Command, context: Context): void {
     .argument('<file>', 'the file to write, which must not exist')
     .option(
       '--with-config',
-      'as `muster upgrade --with-config` sends it, to sign it: the file then has your passwords',
+      'include the cloud-config and its passwords, to sign the file for `muster upgrade --with-config`',
     )
     .addHelpText('after', HELP)
     .action((disk: string, file: string, options: Options) => extract(disk, file, options, context))
@@ -59,6 +61,10 @@ async function extract(disk: string, file: string, options: Options, context: Co
     return context.print(
       plain(`${file} has the system and the cloud-config’s passwords: sign it, and delete it.`),
     )
-  context.print(plain(`${file} has the system. On a web server, it is this to \`muster upgrade\`:`))
+  context.print(
+    plain(
+      `${file} contains the system. Publish it on a web server, and pass this URL to \`muster upgrade\`:`,
+    ),
+  )
   context.print(`  ${plain(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)
 }

@@ -1,9 +1,8 @@
 /**
- * Gives the person who runs `image serve` a context for the cluster that forms before their eyes.
- *
- * While the image is served, anybody on the network can take its token and pose as a cluster. So a machine is trusted
- * only if it speaks from the network card of one that this run has installed, and only in a context that trusts nobody
- * yet. In all other cases the person gets the command, and decides.
+ * Creates a context for the cluster that forms while the user runs `muster image serve`.
+ * While the image is served, anyone on the network can read its token and impersonate the cluster. A machine is
+ * therefore trusted automatically only if it has the MAC address of a machine that this run installed, and only if the
+ * context has no trusted members yet. Otherwise the user is shown the command that adds the context manually.
  */
 import { globSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -19,22 +18,22 @@ import { type ClusterContext, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
 import { changeContextsOf, type Person } from '../sites/person.ts'
 
-/** Who may command the cluster of an image, and where. */
+/** The remote access settings in a disk image. */
 export interface ClusterAccess extends ClusterOnDisk {
-  /** Operators and readers. */
+  /** The public keys of operators and readers. */
   readonly keys: readonly NodeId[]
-  /** 0: the members do not listen. */
+  /** The port of the remote API, or 0 if the remote API is disabled. */
   readonly port: number
 }
 
-/** One that answers is enough: its status names all members. */
+/** A context needs only a few initial members, because any reachable member reports all others. */
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
   readonly #heard = new Map<NodeId, HeardMember>()
-  /** Those that this run has written into the context. */
+  /** The members that this run has added to the context. */
   readonly #trusted = new Map<NodeId, HeardMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null
@@ -53,7 +52,7 @@ export class FirstContext {
     )
   }
 
-  /** @returns lines that say how to reach the cluster; none if no member has been heard */
+  /** Returns instructions for connecting to the cluster, or nothing if no member has been seen. */
   async advice(): Promise<readonly string[]> {
     await this.#writes.idle()
     const { token, keys, port } = this.#cluster
@@ -67,7 +66,7 @@ export class FirstContext {
       if (this.#failure !== null) throw this.#failure
       return this.#adviceFor(name)
     } catch (error) {
-      return [`${name} could not be added to your clusters: ${errorText(error)}`, ...this.#byHand(null)]
+      return [`${name} could not be added to your clusters: ${errorText(error)}`, ...this.#manualSteps(null)]
     }
   }
 
@@ -82,11 +81,11 @@ export class FirstContext {
         ? `Your context ${name} trusts other machines than these, and stays as it is.`
         : key === null
           ? 'The image names operators whose keys are not here.'
-          : 'These machines were not installed by this run, so they are not trusted unasked.'
-    return [why, ...this.#byHand(key)]
+          : 'These machines were not installed by this run, so they are not trusted automatically.'
+    return [why, ...this.#manualSteps(key)]
   }
 
-  #byHand(key: string | null): readonly string[] {
+  #manualSteps(key: string | null): readonly string[] {
     const all = [...this.#heard.values()]
     const own = all.filter(({ isInstalledHere }) => isInstalledHere)
     const members = (own.length > 0 ? own : all).slice(0, FIRST_MEMBERS_MAX)
@@ -99,9 +98,9 @@ export class FirstContext {
 
   async #trust(member: HeardMember): Promise<void> {
     const { token, address, port } = this.#cluster
-    const isNews = this.#trusted.get(member.id)?.ip !== member.ip
+    const isChanged = this.#trusted.get(member.id)?.ip !== member.ip
     const isFull = this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)
-    const key = member.isInstalledHere && isNews && !isFull && port !== 0 ? this.#key() : null
+    const key = member.isInstalledHere && isChanged && !isFull && port !== 0 ? this.#key() : null
     if (key === null) return
     await changeContextsOf(this.#person, ({ all }) => {
       const site = all.get(token.network)
@@ -122,15 +121,15 @@ export class FirstContext {
 
   #at = (host: string): string => memberAddressText({ host, port: this.#cluster.port })
 
-  /** @throws if the file or this entry has a mistake */
+  /** Reads this cluster's context. Throws if contexts.yaml or the entry is invalid. */
   #site(): ClusterContext | undefined {
     const { all, faulty } = readContexts(this.#person.contexts)
-    const fault = faulty.get(this.#cluster.token.network)
-    if (fault !== undefined) throw fault
+    const entryError = faulty.get(this.#cluster.token.network)
+    if (entryError !== undefined) throw entryError
     return all.get(this.#cluster.token.network)
   }
 
-  /** A key of the person's that the image lets in: this cluster's, another one's, or one beside contexts.yaml. */
+  /** Finds a key of the user that the image authorizes. It searches all contexts, then the files next to them. */
   #key(): string | null {
     const { contexts, behindSudo } = this.#person
     const folder = dirname(resolve(contexts))

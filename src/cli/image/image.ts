@@ -1,5 +1,8 @@
+/** Registers `muster image` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addImageBuild } from './build.ts'
 import { addImageExtract } from './extract.ts'
 import { addImageMake } from './make.ts'
@@ -9,12 +12,12 @@ import { addImageStick } from './stick.ts'
 export function addImage(program: Command, context: Context): Command {
   const image = program
     .command('image')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('make a disk image for new machines, and install it')
+    .helpGroup(HELP_GROUPS.setup)
+    .summary('build a disk image and install it on new machines')
     .description(
-      'Makes a disk image with an operating system and muster in it, and installs it on new machines.',
+      'Builds a disk image that contains an operating system and muster, and installs it on new machines.',
     )
   addImageBuild(image, context)
   addImageMake(image, context)

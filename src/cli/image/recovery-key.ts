@@ -1,4 +1,4 @@
-/** Gets the recovery key for an encrypted image, and makes sure that the person has it. Only its public half stays here. */
+/** Obtains the recovery key for an encrypted image and verifies that the user saved it. Only the public key is kept. */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { ConfigError, type ConfigIssue } from '../../config/config-error.ts'
@@ -13,17 +13,17 @@ import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts
 import { askFirst } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
 
-/** Also what has scrolled off. */
+/** The escape sequence that clears the screen and the scrollback buffer. */
 const CLEAR_SCREEN = '\x1b[H\x1b[2J\x1b[3J'
 
-/** @param file that of --recovery-key @returns the public half */
+/** Returns the public part of the recovery key. `file` is the value of --recovery-key. */
 export async function recoveryKeyFor(
   { network, networkId }: Pick<NodeConfig['settings'], 'network' | 'networkId'>,
   file: string | undefined,
   { io, remark }: Pick<Context, 'io' | 'remark'>,
 ): Promise<string> {
   const person = await personOf(io)
-  // By the token: the key of last year's cluster of this name may be lost.
+  // The file name includes the network ID, because the key of an earlier cluster with the same name may be lost.
   const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
   if (file === undefined && existsSync(kept)) {
     const publicHalf = readFileSync(kept, 'utf8')
@@ -41,13 +41,13 @@ export async function recoveryKeyFor(
 }
 
 function inFile(file: string, person: Person): string {
-  const faults: ConfigIssue[] = []
+  const issues: ConfigIssue[] = []
   try {
     if (!existsSync(file)) {
       writeDurablySync(file, `${newRecoveryKey()}\n`)
       giveTo(person, file)
     }
-    const read = readConfigFile(file, false, faults)
+    const read = readConfigFile(file, false, issues)
     if (read !== null) return recoveryPair(read.text).publicHalf
   } catch (error) {
     throw new UsageError(
@@ -55,20 +55,20 @@ function inFile(file: string, person: Person): string {
       'name a file that has only the key, or a new file',
     )
   }
-  throw new ConfigError(faults)
+  throw new ConfigError(issues)
 }
 
 async function typedBack(network: string, io: Io): Promise<string> {
   if (io.stdin.isTTY !== true)
     throw new UsageError(
-      '`disk_encryption` needs a recovery key, and there is no terminal to show it at',
+      '`disk_encryption` needs a recovery key, and there is no terminal to show it on',
       'add --recovery-key FILE: the key is written there',
     )
   const key = newRecoveryKey()
   const name = recoveryName(recoveryPair(key).publicHalf)
   for (;;) {
     const use =
-      'It opens a machine that nothing else opens, and is stored nowhere. Write it down, and press Enter.'
+      'This key unlocks a disk when no unlock server can, and is stored nowhere. Write it down, and press Enter.'
     await askFirst(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
     io.stderr.write(CLEAR_SCREEN)
     const typed = await askFirst('Type the recovery key, or an earlier one that you want to keep:', io)

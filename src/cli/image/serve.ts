@@ -1,3 +1,5 @@
+/** Implements `muster image serve`, which installs machines over PXE. */
+
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
@@ -19,41 +21,41 @@ interface Options {
 }
 
 const HELP = `
-Switch the machines on, and let them boot from the network. Each copies the system onto its disk, and boots that. Press
-Ctrl-C to stop serving. Machines that already have muster's system boot it, and are not installed again.
+Power on the machines and boot them from the network (PXE). Each machine installs the image on its disk and boots it.
+Machines that already have muster's image boot from their disk instead. Once the installed machines have formed a
+cluster, you can run \`muster --cluster NAME status\`. Press Ctrl-C to stop serving.
 
-Only machines with blank disks are installed without asking. For each other one this terminal shows what is on its disk, and
-asks whether to delete that. After a no, or five minutes without an answer, the machine boots what it has. With --json or
-without a terminal nobody is asked: name such machines with --wipe, which also installs those anew that have muster's system.
+Only blank disks are installed without confirmation. For any other disk, the command shows its contents and asks whether
+to erase it. If you decline or do not answer within five minutes, the machine boots its existing system. With --json or
+without a terminal there is no prompt, so select such machines with --wipe. --wipe also reinstalls a machine that
+already has muster's image.
 
-Once the machines that it installed are a cluster, \`muster --cluster NAME status\` works for you.
+The command requires root and the Debian packages dnsmasq-base and busybox-static. The local firewall must allow UDP
+ports 67, 69 and 4011, and 7949/tcp. The command reports when a firewall or another PXE server prevents machines from
+booting. In that case, use --dhcp, use a USB stick (\`muster image stick\`), or configure your DHCP server with this
+computer as next-server and bios.0 or uefi.efi as the boot file.
 
-A firewall here, or another PXE server, keeps machines from loading anything, which is reported. Then use --dhcp, a stick
-(\`muster image stick\`), or set next-server and the file name in your DHCP server: this computer, and bios.0 or uefi.efi.
+While the command runs, anyone on the network can read the image, including the token and any Secrets in its manifests.
 
-While it runs, everybody on that network can read the image, with the token and any Secrets in its manifests.
-A firewall on this computer must
-allow 67, 69 and 4011/udp, and 7949/tcp. It needs root, and Debian's packages dnsmasq-base and busybox-static.
-
-Exit codes: 0 you ended it, 1 it failed, 2 wrong usage. With --json a document on a line for each change of a
-machine: {"card", "address", "state", "text", "percent"}.
+Exit codes: 0 stopped by you, 1 failure, 2 usage error. JSON output has one line for each state change of a machine:
+{"card", "address", "state", "text", "percent"}. "card" is the MAC address.
 
 Examples:
   sudo muster image serve shop-12.img
-  sudo muster image serve shop-12.img --interface enp3s0 --dhcp      on a switch of its own
+  sudo muster image serve shop-12.img --interface enp3s0 --dhcp      on an isolated switch
   sudo muster image serve shop-12.img --wipe 52:54:00:12:34:56       deletes its disk without asking`
 
 export function addImageServe(image: Command, context: Context): void {
   image
     .command('serve')
-    .argument('<image>', 'made by `muster image build` or `make`')
+    .argument('<image>', 'a disk image from `muster image build` or `muster image make`')
     .summary('install machines over the network')
     .description(
-      'Serves a disk image to machines that boot from the network, and shows each until it is in the cluster.',
+      'Serves a disk image to machines that boot from the network, and shows their progress until they have joined the cluster.',
     )
-    .option('--interface <name>', 'the network interface to the machines (default: the only wired one)')
-    .option('--dhcp', 'also act as DHCP server, on a switch without one')
-    .option('--unsigned', 'offer a GRUB that needs Secure Boot off, for networks where the signed one hangs')
+    .option('--interface <name>', 'the network interface to serve on (default: the only wired interface)')
+    .option('--dhcp', 'also act as the DHCP server, for a network that has none')
+    .option('--unsigned', 'serve an unsigned GRUB if the signed GRUB hangs; requires Secure Boot to be off')
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--json', 'print one JSON document for each change')
     .addHelpText('after', HELP)
@@ -76,7 +78,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
   const show = options.json
     ? ({ card, address, state, text, percent }: Machine) =>
         print(jsonText(plainly({ card, address, state, text, percent }), 0))
-    : teller(print)
+    : progressPrinter(print)
   await serveImage(resolve(path), {
     card: options.interface ?? null,
     isDhcp: options.dhcp === true,
@@ -113,7 +115,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
   await advise()
 }
 
-/** Reads it as the machines will. Theirs may be a later release, with keys that this one refuses. */
+/** Reads the access settings from the image's cloud-config. Returns null if it is invalid, as a newer one may be. */
 export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterAccess | null {
   try {
     const { token, settings, remote } = readConfig({
@@ -141,13 +143,13 @@ export function clusterIn(cloudConfig: string, remark: (text: string) => void): 
 }
 
 /** Prints a line for each change, and for every 10 % of an installation. */
-function teller(print: (text: string) => void): (machine: Machine) => void {
+function progressPrinter(print: (text: string) => void): (machine: Machine) => void {
   const tenths = new Map<string, number>()
   return ({ card, address, text, percent }) => {
     const tenth = Math.floor((percent ?? 0) / 10)
-    const isTold = percent !== null && tenths.get(card) === tenth
+    const isPrinted = percent !== null && tenths.get(card) === tenth
     tenths.set(card, tenth)
-    if (isTold) return
+    if (isPrinted) return
     print(lineOf(card, address, percent === null ? text : `${percent} %`))
   }
 }

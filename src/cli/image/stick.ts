@@ -1,3 +1,5 @@
+/** Implements `muster image stick`, which creates a USB installer. */
+
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { shellWord } from '../../core/base/shell-quoted.ts'
@@ -14,30 +16,30 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-Boot a machine from the stick: with UEFI, where Secure Boot can stay on, or with a BIOS. It copies the system onto the
-machine's disk, and boots that. The stick may stay in, and installs any number of machines.
+Boot a machine from the USB stick, with BIOS or UEFI. Secure Boot can stay enabled. The machine installs the image on
+its disk and boots it. You can leave the USB stick plugged in, and reuse it for any number of machines.
 
-Only machines with blank disks are installed without asking. Each other one shows on its own screen what is on its disk, and
-asks whether to delete that. --wipe answers for a machine without a keyboard, and also installs one anew that has muster's
-system. The system goes to the fastest disk that is large enough, or to the smaller of two equally fast ones.
+Only blank disks are installed without confirmation. For any other disk, the machine shows the contents on its console
+and asks whether to erase them. Use --wipe for a machine without a keyboard, or to reinstall a machine that already has
+muster's image. The installer chooses the fastest disk that is large enough, and the smaller disk in a tie.
 
-The stick contains the token, and the manifests with their Secrets.
+The USB stick contains the token and the manifests, including their Secrets.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage. With --json {"file", "bytes"}.
+Exit codes: 0 success, 1 failure, 2 usage error. JSON output: {"file", "bytes"}.
 
 Examples:
-  sudo muster image stick shop-12.img /dev/sdb                         a stick that is blank; else with --overwrite
-  muster image stick shop-12.img stick.img                             a file, for \`dd\` or any writer of sticks
+  sudo muster image stick shop-12.img /dev/sdb                         add --overwrite unless it is blank
+  muster image stick shop-12.img stick.img                             a file, for \`dd\` or another imaging tool
   muster image stick shop-12.img stick.img --wipe 52:54:00:12:34:56    deletes its disk without asking`
 
 export function addImageStick(image: Command, context: Context): void {
   withJson(image.command('stick'))
-    .argument('<image>', 'made by `muster image build` or `make`')
-    .argument('<stick>', 'the file to write, or the stick itself, such as /dev/sdb')
-    .summary('make a USB stick that installs machines')
-    .description('Makes a USB stick that installs a disk image on each machine that boots from it.')
+    .argument('<image>', 'a disk image from `muster image build` or `muster image make`')
+    .argument('<stick>', 'the file to write, or the USB device, such as /dev/sdb')
+    .summary('create a USB installer')
+    .description('Creates a USB stick that installs a disk image on each machine that boots from it.')
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
-    .option('--overwrite', 'delete what is on the stick')
+    .option('--overwrite', 'erase existing data on the USB stick')
     .addHelpText('after', HELP)
     .action((path: string, stick: string, options: Options) => make(path, stick, options, context))
 }
@@ -69,12 +71,12 @@ async function make(
   if (output.startsWith('/dev/'))
     context.print(plain(`${output} is ready: machines that boot from it are installed`))
   else {
-    context.print(plain(`${output}: for sticks of ${sizeText(bytes)} or more`))
+    context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
-  remark('It contains the token: whoever has the stick can join, and read any Secrets in its manifests.')
+  remark('It contains the token: whoever has the USB stick can join, and read any Secrets in its manifests.')
   remark(
-    'When a machine’s screen shows the cluster, take its name and address from there, and compare the ID:',
+    'When a machine’s console shows the cluster, run this with the name and address shown there, and compare the ID:',
   )
   remark('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
 }

@@ -1,4 +1,4 @@
-/** The system of a disk image together with the machine's keys of its cloud-config. The `muster:` block stays behind. */
+/** Appends the machine settings of a disk image's cloud-config to its OS image, without the `muster:` block. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -23,23 +23,23 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
   if (disk === null || !(await carriesConfig(disk)))
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
-      `${name} is not a disk image whose system can bring a cloud-config`,
+      `${name} is not a disk image that supports --with-config`,
       'build it with `muster image build` of this release, or leave out --with-config',
     )
   const work = await mkdtemp(join(tmpdir(), 'muster-config-'))
   try {
     const file = await copyCloudConfig(disk, work)
-    const faults: ConfigIssue[] = []
-    const { config, written } = readMachineFile(file, faults)
-    if (faults.length > 0)
-      throw new ConfigError(faults.map((fault) => ({ ...fault, file: `the cloud-config in ${name}` })))
+    const issues: ConfigIssue[] = []
+    const { config, written } = readMachineFile(file, issues)
+    if (issues.length > 0)
+      throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
     if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken))
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
-        `a file or command in the cloud-config of ${name} has a token, which never travels`,
+        `a file or command in the cloud-config of ${name} has a token, which must not be uploaded`,
         'keep it in the `muster:` block alone, and build again',
       )
-    // An encrypted machine refuses it whatever this file says, but only after the upload.
+    // Fail early: an encrypted machine would also reject this configuration, but only after the upload.
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
     const { token, formerTokens } = readConfig({

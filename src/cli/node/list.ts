@@ -1,3 +1,5 @@
+/** Implements `muster node list`. */
+
 import type { Command as CliCommand } from 'commander'
 import { stageWord } from '../../core/plan/plan.ts'
 import type { StatusNode } from '../../core/status/status.ts'
@@ -12,15 +14,17 @@ import { plainly } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'
 
 const HELP = `
-Machines with the role pending have the token, and are not members yet. If newcomers need approval,
-\`muster node approve NAME\` lets them in. With --json {"apiVersion", "nodes": […]}, nodes as in \`muster status --json\`.
+A machine with the role "pending" has the token but is not a member yet. If new machines need approval, admit it with
+\`muster node approve NAME\`.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+JSON output: {"apiVersion", "nodes": […]}, in the same format as \`muster status --json\`.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addNodeList(node: CliCommand, context: Context): void {
   withSocket(withJson(node.command('list')))
-    .summary('show the machines, and those that wait to join')
-    .description('Shows the machines of the cluster, and those that wait to join.')
+    .summary('list the members and the machines waiting to join')
+    .description('Lists the members of the cluster and the machines that are waiting to join.')
     .addHelpText('after', HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
 }
@@ -28,7 +32,7 @@ export function addNodeList(node: CliCommand, context: Context): void {
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const { nodes } = await context.connect(options).status()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', nodes })
-  if (nodes.length === 0) return context.print('no machines in sight')
+  if (nodes.length === 0) return context.print('no machines discovered')
   const [header = '', ...lines] = table(
     ['name', 'role', 'stage', 'address', 'alive', 'id'],
     plainly(nodes).map(row),

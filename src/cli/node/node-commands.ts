@@ -1,8 +1,10 @@
+/** Defines the `muster node` subcommands that change a machine's membership or role. */
+
 import { SERVER_LATENCY_MAX_MS } from '../../core/base/timing.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
 import { ALLOW_UNCHECKED_HELP } from '../framework/departure.ts'
 
-const NODE = 'its name, or the beginning of its ID'
+const NODE = 'a machine name or ID prefix'
 const OVERRIDE = { 'allow-unchecked': ALLOW_UNCHECKED_HELP }
 
 const about = (
@@ -20,9 +22,9 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
   approve: {
     summary: 'let a waiting machine join',
     description:
-      'Lets a waiting machine join as an agent; with --server it may become a server later, such as in place of a lost one.',
+      'Admits a waiting machine as an agent. With --server, the machine may later become a server, for example to replace a failed server.',
     args: { node: NODE },
-    flags: { server: 'it may become a server' },
+    flags: { server: 'allow the machine to become a server' },
     question: null,
     command: ([node = ''], flags) => ({
       verb: 'approve',
@@ -33,7 +35,8 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
   promote: {
     ...about('promote', {
       summary: 'make an agent a server',
-      description: 'The agent becomes a server: first it votes, then it joins the datastore.',
+      description:
+        'Promotes an agent to a server. The machine first becomes a voter, and then joins the datastore.',
       question: null,
     }),
     warning: ({ self, nodes }, word = '') => {
@@ -45,31 +48,31 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
   },
   demote: about('demote', {
     summary: 'make a server an agent',
-    description: 'The server leaves the datastore, stops voting, and stays as an agent.',
+    description: 'Demotes a server to an agent. The machine leaves the datastore and stops voting.',
     question: (name) => `${name} leaves the datastore and becomes an agent.`,
   }),
   remove: about('remove', {
     summary: 'remove a machine from the cluster',
     description:
-      'The machine leaves mesh, datastore and cluster. Its address is never used again. After `muster reset` it can join as a new machine with the token.',
-    question: (name) => `${name} leaves the cluster for good.`,
+      'Removes a machine from the mesh, the datastore and the cluster. Its mesh address is never reused. After `muster reset`, it can join as a new machine with the token.',
+    question: (name) => `${name} leaves the cluster permanently.`,
     departure: 'remove',
   }),
   revoke: about('revoke', {
-    summary: 'shut a machine out for ever, such as a stolen one',
+    summary: 'ban a machine permanently, for example after theft',
     description:
-      'Like remove, but at once, and its key can never join again. Because it still knows the token, newcomers need `muster node approve` from then on.',
+      'Removes a machine immediately and bans its key. The machine still knows the token, so from then on new machines need `muster node approve`.',
     question: (name) =>
-      `${name} is shut out for ever, and from now on newcomers need \`muster node approve\`.`,
+      `${name} is banned permanently, and from now on new machines need \`muster node approve\`.`,
     departure: 'revoke',
   }),
   replace: {
     summary: 'give a reinstalled machine its name back',
     description:
-      'For a machine that was reinstalled: its old node leaves the cluster, and the new one takes its name.',
-    args: { old: `the old node: ${NODE}`, new: `the new one: ${NODE}` },
+      'Replaces the node of a reinstalled machine. The old node leaves the cluster, and the new node takes its name.',
+    args: { old: `the old node: ${NODE}`, new: `the new node: ${NODE}` },
     flags: OVERRIDE,
-    question: (old, successor) => `${old} leaves the cluster for good, and ${successor} takes its name.`,
+    question: (old, successor) => `${old} leaves the cluster permanently, and ${successor} takes its name.`,
     departure: 'replace',
     waits: true,
     command: ([old = '', successor = '']) => ({ verb: 'replace', old, new: successor }),

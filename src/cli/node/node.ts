@@ -1,18 +1,21 @@
+/** Registers `muster node` and its base subcommands. */
+
 import type { Command as CliCommand } from 'commander'
 import { addClusterCommand } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addNodeList } from './list.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
 
 export function addNode(program: CliCommand, context: Context): CliCommand {
   const node = program
     .command('node')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<name> [options]')
     .helpCommand(false)
-    .summary('list, approve, promote, demote, remove, revoke, replace and reset machines')
-    .description('The machines of the cluster, and their roles.')
+    .helpGroup(HELP_GROUPS.cluster)
+    .summary('manage the machines of the cluster and their roles')
+    .description('Manages the machines of the cluster and their roles.')
   addNodeList(node, context)
-  for (const [verb, offer] of Object.entries(NODE_COMMANDS)) addClusterCommand(node, verb, offer, context)
+  for (const [name, spec] of Object.entries(NODE_COMMANDS)) addClusterCommand(node, name, spec, context)
   return node
 }

@@ -1,4 +1,4 @@
-/** `muster operator add`, `remove` and `list`: the keys in the plan, which all members know at once. */
+/** Implements `muster operator add`, `remove` and `list`, which manage the authorized keys in the plan. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
@@ -26,11 +26,11 @@ interface AddOptions extends CommandOptions {
 }
 
 const HELP = `
-An operator commands the cluster from any machine with --key FILE, and from elsewhere with \`muster --cluster NAME\`. A key
-that was added with --read-only only shows status, history, logs and events, from elsewhere.
+An operator can manage the cluster from any member with --key FILE, or remotely with \`muster --cluster NAME\`. A key
+added with --read-only can only view the status, history, logs and events remotely.
 
-\`muster config apply\` leaves the keys alone, unless the file has \`operators\`: then it sets those. So remove a lost key
-from the files, too.
+If a file contains \`operators\`, \`muster config apply\` replaces the authorized keys with that list. Therefore, also
+remove a lost key from your configuration files.
 ${COMMAND_HELP}
 
 Examples:
@@ -38,30 +38,30 @@ Examples:
   muster operator remove 12D3KooW… --why "it was stolen"`
 
 const LIST_HELP = `
-\`muster history\` shows when each was added, and why. With --json {"apiVersion", "operators": […], "readers": […]}.
+\`muster history\` shows when each key was added, and why. JSON output: {"apiVersion", "operators": […], "readers": […]}.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
-/** Of the history's 256 characters, some name the change and the key. */
+/** The maximum length of --why. The rest of the history's 256 characters describes the change and the key. */
 const REASON_MAX = 200
 
 export function addKeySubcommands(operator: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(operator.command('add')))
-    .argument('<key>', 'the public key, as `muster operator new` and `public` print it')
-    .summary('allow a key')
-    .description('Allows the holder of a key to command the cluster, or only to look at it.')
-    .option('--read-only', 'it may look at the cluster, but not command it')
+    .argument('<key>', 'a public key from `muster operator new` or `muster operator public`')
+    .summary('authorize a key')
+    .description('Authorizes a key to manage the cluster, or only to view it.')
+    .option('--read-only', 'grant read-only access')
     .addHelpText('after', HELP)
     .action((key: string, options: AddOptions) => add(keyOf(key), options, context))
   withYesOption(withCommandOptions(operator.command('remove')))
-    .argument('<key>', 'as `muster operator list` shows it')
-    .summary('remove a key, such as a lost one')
+    .argument('<key>', 'a public key from `muster operator list`')
+    .summary('remove an authorized key')
     .description('Removes a key on all members at once, and closes its connections.')
     .addHelpText('after', HELP)
     .action((key: string, options: CommandOptions) => remove(key, options, context))
   withSocket(withJson(operator.command('list')))
-    .summary('show the allowed keys')
-    .description('Shows the keys of operators and of readers.')
+    .summary('list the authorized keys')
+    .description('Lists the operator keys and the read-only keys.')
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
 }
@@ -77,7 +77,7 @@ function keyOf(text: string): NodeId {
 
 async function add(key: NodeId, options: AddOptions, context: Context): Promise<void> {
   const { readOnly = false } = options
-  const before = await peopleOf(options, context)
+  const before = await authorizedKeys(options, context)
   const { operators, readers } = before
   const isThere = readOnly ? readers.includes(key) : operators.includes(key)
   if (isThere)
@@ -94,12 +94,12 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
     )
   }
   refuseLockout(operators, after.operators, context)
-  const what = readOnly ? 'look at the whole cluster, but not command it' : 'command the whole cluster'
+  const what = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
   await change({ before, after }, `Whoever has the key ${key} may ${what}.`, 'added', key, options, context)
 }
 
 async function remove(word: string, options: CommandOptions, context: Context): Promise<void> {
-  const before = await peopleOf(options, context)
+  const before = await authorizedKeys(options, context)
   const { operators, readers } = before
   const key = [...operators, ...readers].find((known) => known === word.trim())
   if (key === undefined)
@@ -108,18 +108,18 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   const after = { operators: others(operators), readers: others(readers) }
   refuseLockout(operators, after.operators, context)
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
-  await change({ before, after }, question, 'taken back', key, options, context)
+  await change({ before, after }, question, 'removed', key, options, context)
   context.remark(
     'If `operators` in a configuration file has this key, remove it there too: `muster config apply` would allow it again.',
   )
 }
 
-/** Root on a server needs no key, but from elsewhere nobody could command any more. */
+/** Prevents a remote user from removing the last operator key. Local removal is safe: root on a server needs no key. */
 export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[], context: Context): void {
   if (context.cluster() === null || before.length === 0 || after.length > 0) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    'this is the last operator’s key: nobody could command the cluster from elsewhere any more',
+    'this is the last operator’s key: nobody could manage the cluster remotely any more',
     'add another operator first, or remove it on a server',
   )
 }
@@ -138,13 +138,13 @@ async function change(
   context: Context,
 ): Promise<void> {
   const why = `…${key.slice(-8)} ${done}${reasonIn(options)}`
-  // An unusable --key fails before the question.
+  // Load the key now, so that an invalid --key fails before the prompt.
   context.keyFor(options)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
     await confirm(question, context.io)
-    // The whole list is sent, which would undo somebody else's change.
-    if (!isDeepStrictEqual(await peopleOf(options, context), before))
+    // The whole list is sent, so it would overwrite a concurrent change.
+    if (!isDeepStrictEqual(await authorizedKeys(options, context), before))
       throw new CliError(
         'MUSTER_E_REFUSED',
         'somebody else changed the keys in the meantime',
@@ -166,7 +166,7 @@ function reasonIn({ why }: CommandOptions): string {
   throw new UsageError(`--why has ${why.length} characters`, `give a reason of 1 to ${REASON_MAX} characters`)
 }
 
-async function peopleOf(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
+async function authorizedKeys(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
   const { operators, readers = [] } = (await context.connect(options).settings()).settings
   return { operators, readers }
 }
@@ -177,16 +177,16 @@ function printMessage(message: string, { json }: JsonOption, context: Context): 
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const { operators, readers } = await peopleOf(options, context)
+  const { operators, readers } = await authorizedKeys(options, context)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers })
   if (operators.length + readers.length === 0)
-    return context.print('no keys: only root on the servers can command the cluster')
+    return context.print('no keys: only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
   const mark = (key: NodeId): string => (key === own ? 'this is yours' : '')
   const rows = [
-    ...operators.map((key) => [key, 'commands', mark(key)]),
-    ...readers.map((key) => [key, 'looks', mark(key)]),
+    ...operators.map((key) => [key, 'read-write', mark(key)]),
+    ...readers.map((key) => [key, 'read-only', mark(key)]),
   ]
-  const [header = '', ...lines] = table(['key', 'may', ''], rows)
+  const [header = '', ...lines] = table(['key', 'access', ''], rows)
   context.print([context.terminal.faint(header), ...lines].join('\n'))
 }

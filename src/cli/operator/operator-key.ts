@@ -1,6 +1,6 @@
 /**
- * An operator's key: an Ed25519 private key as OpenSSL writes it (PKCS #8, PEM), mode 0600. The public half
- * is written as a peer ID.
+ * Creates and reads operator keys. A key file is an Ed25519 private key in PKCS #8 PEM format with mode 0600. The
+ * public key is encoded as a libp2p peer ID.
  */
 import { createPrivateKey, generateKeyPairSync, type KeyObject, sign as signBytes } from 'node:crypto'
 import { closeSync, fstatSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
@@ -20,16 +20,16 @@ import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { CliError } from '../framework/errors.ts'
 
-/** It has 119 bytes. */
+/** The size limit for a key file. A valid file has 119 bytes. */
 const FILE_BYTES_MAX = 4_096
 
 export interface OperatorKey {
-  /** As in `muster.operators`. */
+  /** The public key, in the format of `muster.operators`. */
   readonly operator: NodeId
-  /** @param index the plan's at that time */
+  /** Signs a command for a cluster generation (`era`) and the current plan index. */
   sign(era: Digest, command: Command, index: number): SignedCommand
   signEra(id: Digest): NonNullable<ClusterGeneration['operator']>
-  /** For TLS to members, from elsewhere. */
+  /** Returns the TLS client credentials for the remote API. */
   credentials(): Promise<KeyCredentials>
 }
 
@@ -50,14 +50,14 @@ export function makeOperatorKey(file: string): OperatorKey {
   return keyOf(privateKey, peerIdOf(publicKey) as NodeId)
 }
 
-/** @throws CliError also if others can read the file */
+/** Reads a key file. Throws a CliError if the file is invalid or accessible to other users. */
 export function readOperatorKey(file: string): OperatorKey {
   let privateKey: KeyObject
   const pem = readPrivately(file)
   try {
     privateKey = createPrivateKey(decodeText(pem).text ?? '')
   } catch {
-    // The parser's message may quote the file.
+    // Discard the parser's message, because it may quote the private key.
     throw failed(`${file} is not a private key`, HOW)
   }
   const operator = peerIdOf(privateKey)
@@ -89,7 +89,7 @@ function keyOf(privateKey: KeyObject, operator: NodeId): OperatorKey {
   return {
     operator,
     sign: (era, command, index) => {
-      // Signs what the daemon will read from the request.
+      // Round-trip the command through JSON, so that the signature covers exactly what the daemon parses.
       const arriving = commandSchema.parse(JSON.parse(JSON.stringify(command)))
       const bytes = bytesOf(commandStatement(era, arriving, index))
       return { operator, index, signature: new Uint8Array(signBytes(null, bytes, privateKey)) }

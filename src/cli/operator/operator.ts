@@ -1,14 +1,17 @@
+/** Registers `muster operator`, and implements its subcommands for key files. */
+
 import type { Command as CliCommand } from 'commander'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addKeySubcommands } from './allowed-keys.ts'
 import { makeOperatorKey, type OperatorKey, readOperatorKey } from './operator-key.ts'
 
 const HELP = `
-Write the public key into muster.operators of a new cluster's configuration, or run \`muster operator add\` on a server.
-Whoever has the file can command the cluster, so do not store it on the machines. Use it with --key FILE, or with
-\`muster context add\` on your own computer.
+To authorize a key, add its public key to muster.operators in a new cluster's configuration, or run \`muster operator
+add\` on a server. Use the private key with --key FILE or \`muster context add\`. Anyone who has the private key can
+manage the cluster, so do not store it on the cluster's machines.
 
-Exit codes: 0 done, 1 it failed, 2 wrong usage. With --json {"operator"}.
+Exit codes: 0 success, 1 failure, 2 usage error. JSON output: {"operator"}.
 
 Examples:
   muster operator new operator.pem
@@ -17,21 +20,21 @@ Examples:
 export function addOperator(program: CliCommand, context: Context): CliCommand {
   const operator = program
     .command('operator')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('make and manage keys of people who command the cluster')
-    .description('Keys of people. With one, they command the cluster from any machine, and from elsewhere.')
+    .helpGroup(HELP_GROUPS.access)
+    .summary('create and authorize operator keys')
+    .description('Manages operator keys, which let you manage the cluster from any member or remotely.')
   withJson(operator.command('new'))
-    .summary('make a key')
+    .summary('generate an operator key')
     .description('Writes a new private key into a file that only you can read, and prints its public key.')
     .argument('<file>', 'the file to write')
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption) => show(makeOperatorKey(file), options, context))
   withJson(operator.command('public'))
-    .summary('print the public key of a private one')
+    .summary('print the public key for a private key')
     .description('Prints the public key that belongs to a private key.')
-    .argument('<file>', 'written by `muster operator new`')
+    .argument('<file>', 'a private key file from `muster operator new`')
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption) => show(readOperatorKey(file), options, context))
   addKeySubcommands(operator, context)

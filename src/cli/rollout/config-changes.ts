@@ -1,4 +1,4 @@
-/** What `muster upgrade --with-config` changes in each machine's file. */
+/** Previews how `muster upgrade --with-config` changes each machine's cloud-config. */
 import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -10,14 +10,15 @@ import { plain } from '../terminal/plain.ts'
 
 export interface ConfigChanges {
   readonly machines: readonly string[]
-  /** False if they are silent or older: then `changes` is all that the file has. */
+  /** False if the machines are unreachable or too old to report. `changes` then lists the whole new file. */
   readonly isKnown: boolean
   readonly changes: readonly string[]
 }
 
-const ALONE = 'A machine alone falls back from a wrong network only if a check in its os.health fails.'
+const SINGLE_MACHINE_WARNING =
+  'A single machine rolls back a broken network configuration only if a check in its os.health fails.'
 const ANSWER_MS = 30_000
-const ASKED_AT_ONCE = 4
+const CONCURRENCY = 4
 
 export async function configChanges(
   files: readonly WithConfig[],
@@ -35,14 +36,14 @@ export async function configChanges(
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
   if (others.some((other) => changesBetween(other, after).length > 0))
     throw new UsageError('these images have different cloud-configs', 'build them all from one file')
-  const inTurn = turnsFor(ASKED_AT_ONCE)
+  const limited = turnsFor(CONCURRENCY)
   const ask = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))
   const answers = nodes
     .filter(({ role }) => role !== 'pending')
     .map(async ({ id, name, alive }) => ({
       name,
-      before: alive ? await inTurn(() => ask(id)).catch(() => null) : null,
+      before: alive ? await limited(() => ask(id)).catch(() => null) : null,
     }))
   const groups = new Map<string, ConfigChanges>()
   for (const { name, before } of await Promise.all(answers)) {
@@ -54,15 +55,19 @@ export async function configChanges(
 }
 
 export const configChangesLines = (all: readonly ConfigChanges[]): string[] => [
-  'The image’s accounts, keys, time, files, commands and network replace those in each /oem/90_custom.yaml, also what was edited there.',
+  'The image’s accounts, keys, time settings, files, commands and network settings replace those in each /oem/90_custom.yaml, including local edits.',
   ...all.flatMap(({ machines, isKnown, changes }) => {
     const names = plain(joinNames(machines))
     const head = isKnown
-      ? `On ${names} that`
-      : `The present file of ${names} is not known. There that takes out all of them, and`
+      ? `On ${names} the upgrade`
+      : `The current file of ${names} is unknown. There the upgrade removes all such settings, and`
     if (changes.length === 0) return [`${head} ${isKnown ? 'changes' : 'adds'} nothing.`]
     const isAtRisk =
       all.length === 1 && machines.length === 1 && changes.some((change) => / network\./.test(change))
-    return [head, ...changes.map((change) => `  ${plain(change)}`), ...(isAtRisk ? [ALONE] : [])]
+    return [
+      head,
+      ...changes.map((change) => `  ${plain(change)}`),
+      ...(isAtRisk ? [SINGLE_MACHINE_WARNING] : []),
+    ]
   }),
 ]

@@ -1,3 +1,5 @@
+/** Implements `muster rollout output`, which shows the output of `muster run --all`. */
+
 import { stripVTControlCharacters } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -15,12 +17,12 @@ import { EXIT } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
 
 const HELP = `
-Each machine keeps the output of the last command that it ran. This shows its end: up to 1,000 lines or 64 KiB, with the
-secrets hidden that muster recognizes. The command ran as root, so only operators and root on a server may read it.
+Each machine keeps the output of its last command. The last 1,000 lines or 64 KiB are shown, with recognized secrets
+redacted. Because the command ran as root, only operators and root on a server can read the output.
 
-Exit codes: 0 fine, 1 a machine did not answer, 2 wrong usage, 3 no daemon answers. With --json {"machines": [{"name",
-"command", "exitCode", "ageMs", "isCut", "lines"}]}; a machine that has run nothing has only "name", and one that did not
-answer also "error".
+Exit codes: 0 success, 1 a machine was unreachable, 2 usage error, 3 daemon unreachable. JSON output: {"machines":
+[{"name", "command", "exitCode", "ageMs", "isCut", "lines"}]}. A machine that has run no command has only "name". An
+unreachable machine has "name" and "error".
 
 Example:
   muster run --all -- df -h /usr/local
@@ -28,7 +30,7 @@ Example:
 
 export function addRunOutput(rollout: CliCommand, context: Context): void {
   withSocket(withJson(rollout.command('output')))
-    .summary('show what the last command of `run --all` printed on each machine')
+    .summary('show the output of the last `run --all` on each machine')
     .description(
       'Shows what the last command of `muster run --all` printed on each machine, and its exit code.',
     )
@@ -61,7 +63,7 @@ async function output(
   if (options.json) context.printJson({ machines })
 }
 
-/** The others are asked all the same. */
+/** Matches errors that affect only one machine. The remaining machines are still queried. */
 const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|PEER_CALLS|NOT_SERVER)$/
 
 async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {
@@ -98,6 +100,6 @@ function linesOf(machine: MachineOutput, { terminal }: Context): string[] {
   ]
 }
 
-/** Keeps the columns of a table, and of a progress bar its last state. */
+/** Sanitizes an output line. It preserves whitespace for tables, and keeps only the last state of a progress bar. */
 const shown = (line: string): string =>
   (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(/[^ \t]+/g, plain)

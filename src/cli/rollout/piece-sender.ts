@@ -1,4 +1,4 @@
-/** Sends the pieces of a file: only their changed blocks if the member has older images, and else whole. */
+/** Uploads a file in pieces. If the receiving member has older images, only the changed blocks are sent. */
 import { promisify } from 'node:util'
 import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -22,7 +22,7 @@ export class PieceSender {
     this.#compares = form === 'file-system'
   }
 
-  /** What went over the network; null unless blocks were compared. */
+  /** The number of bytes sent in a delta upload, or null if this is a full upload. */
   get changedBytes(): number | null {
     return this.#compares && this.#sentBytes > 0 ? this.#sentBytes : null
   }
@@ -46,7 +46,7 @@ export class PieceSender {
   }
 }
 
-/** @until 15: its daemons compare no blocks. */
+/** Returns null if the daemon is too old to compare blocks, and rethrows other errors. @until 15 */
 function ifOlder(error: unknown): null {
   if (isUnknownRoute(error)) return null
   throw error

@@ -1,20 +1,23 @@
+/** Defines the `muster rollout` subcommands that pause, resume, abort and roll back a rollout. */
+
 import type { Command } from '../../core/plan/commands.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
 import { UsageError } from '../framework/errors.ts'
 import { rollBackSettings } from './settings-rollback.ts'
 
-export const OS_HELP = 'the rollout of the operating system, if others run too'
+export const OS_HELP = 'select the operating system rollout if there are several rollouts'
 
-export const DOWNTIME_HELP = 'even if too few servers are left, and the cluster is down while one reboots'
+export const DOWNTIME_HELP = 'continue even if rebooting a server makes the cluster unavailable'
 
 const ROLLBACK_HELP = `
-After a change of settings or of Kubernetes' version, all machines get the former settings, one after another, even if the
-rollout halted. That may be an older release of Kubernetes, but never an older minor version. The manifests stay as they are.
+After a change to the settings or the Kubernetes version, the machines return to the previous settings one at a time,
+even if the rollout halted. This can downgrade Kubernetes, but never to an older minor version. Manifests are not rolled
+back.
 
-After an upgrade of the operating system, all machines boot the former image. If the images contain Kubernetes, and all
-servers run a newer minor version than before, muster refuses: the old version may not be able to read what the new one
-wrote. With --restore-snapshot the datastore goes back too, and WHAT WAS WRITTEN TO KUBERNETES SINCE IS LOST. Pods keep
-running, and the API is down for some minutes.
+After an operating system upgrade, all machines boot the previous image. muster refuses if the images contain Kubernetes
+and all servers already run a newer minor version, because the old version may be unable to read the datastore. With
+--restore-snapshot the datastore is rolled back too, and ALL KUBERNETES CHANGES SINCE THE SNAPSHOT ARE LOST. Pods keep
+running, but the API is down for several minutes.
 `
 
 const steeringCommand = (
@@ -38,25 +41,25 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
   ),
   resume: steeringCommand(
     'resume',
-    'continue the rollout, also after a failure',
-    'Continues the rollout, also after a failure.',
+    'resume a paused or halted rollout',
+    'Resumes a rollout that was paused, or that halted after a failure.',
   ),
   abort: steeringCommand(
     'abort',
-    'end the rollout: no more machines get the image, or run the command (not for settings)',
-    'Ends the rollout: no more machines get the image, or run the command. Not for settings.',
+    'abort the rollout of an image or command',
+    'Aborts the rollout, so that no further machine installs the image or runs the command. A settings rollout cannot be aborted.',
   ),
   rollback: {
     ...steeringCommand(
       'rollback',
-      'take all machines back to what they had before',
-      'Takes all machines back to what they had before.',
+      'return all machines to the previous image or settings',
+      'Returns all machines to the previous image or settings.',
     ),
     flags: {
       os: OS_HELP,
-      settings: 'the last rollout of settings, even if one of the operating system came later',
+      settings: 'select the last settings rollout, even if an operating system rollout is more recent',
       'restore-snapshot': 'also restore the datastore, from the snapshot of `muster upgrade --snapshot`',
-      'keep-datastore': 'go back even though only newer minor versions of Kubernetes used the datastore',
+      'keep-datastore': 'keep the datastore, even though a newer Kubernetes minor version has written to it',
       'accept-downtime': DOWNTIME_HELP,
     },
     help: ROLLBACK_HELP,

@@ -1,4 +1,4 @@
-/** The text of `muster rollout status`. Sanitize the document first. */
+/** Renders the output of `muster rollout status`. Callers must sanitize the status document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
 import { lockWord } from '../../core/plan/plan.ts'

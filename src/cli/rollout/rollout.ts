@@ -1,3 +1,5 @@
+/** Registers `muster rollout`, and implements its `status` and `limit` subcommands. */
+
 import type { Command as CliCommand } from 'commander'
 import type { z } from 'zod'
 import { OS_ROLLOUT_STEP_MS } from '../../core/base/timing.ts'
@@ -19,6 +21,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { type WatchedPart, watch } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plainly } from '../terminal/plain.ts'
@@ -36,43 +39,47 @@ interface LimitOptions extends CommandOptions {
   readonly os?: true
   readonly maxUnavailable?: number
   readonly healthDeadline?: string
-  /** False: at any hour. */
+  /** The maintenance window, or false (--no-window) to allow reboots at any time. */
   readonly window?: string | false
   readonly acceptDowntime?: true
 }
 
 const STATUS_HELP = `
-With --json {"apiVersion", "rollout": …}, the rollout as in \`muster status --json\`, null if there never was one.
+With --watch, the command prints every change until the rollout ends or you press Ctrl-C. It exits with 0 if all
+machines are done, and with 1 if the rollout halted or was aborted.
 
-With --watch it prints every change until the rollout ends or you press Ctrl-C: exit code 0 if all machines are done, 1 if
-it halted or was aborted.
+JSON output: {"apiVersion", "rollout": …}, in the same format as \`muster status --json\`. "rollout" is null if there
+has never been a rollout.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addRollout(program: CliCommand, context: Context): CliCommand {
   const rollout = program
     .command('rollout')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
+    .helpGroup(HELP_GROUPS.upgrades)
     .summary('show, pause or roll back a change to all machines')
-    .description('Rollouts are changes that reach one machine after another.')
+    .description('Manages rollouts, which apply a change to one machine after another.')
   withSocket(withJson(rollout.command('status')))
-    .summary('show how far the rollout is')
-    .description('Shows the last rollout: what each machine does, and what it waits for.')
-    .option('--watch', 'print every change, until it ends')
+    .summary('show the progress of the rollout')
+    .description(
+      'Shows the state of each machine in the latest rollout, and what the rollout is waiting for.',
+    )
+    .option('--watch', 'print every change until the rollout ends')
     .option('--os', OS_HELP)
     .addHelpText('after', STATUS_HELP)
     .action((options: StatusOptions) => status(options, context))
-  for (const [verb, offer] of Object.entries(ROLLOUT_COMMANDS))
-    addClusterCommand(rollout, verb, offer, context)
+  for (const [name, spec] of Object.entries(ROLLOUT_COMMANDS)) addClusterCommand(rollout, name, spec, context)
   withYesOption(withCommandOptions(rollout.command('limit')))
-    .summary('change its limits (for settings of Kubernetes only --accept-downtime)')
-    .description('Changes these limits of the current rollout, from now on.')
+    .summary('change the limits of the current rollout')
+    .description(
+      'Changes the limits of the current rollout. A settings rollout supports only --accept-downtime.',
+    )
     .option('--max-unavailable <n>', MAX_UNAVAILABLE_HELP, parseWholeNumber)
     .option('--health-deadline <time>', DEADLINE_HELP)
     .option('--window <hours>', WINDOW_HELP)
-    .option('--no-window', 'machines may go down at any time')
+    .option('--no-window', 'remove the maintenance window')
     .option('--accept-downtime', DOWNTIME_HELP)
     .option('--os', OS_HELP)
     .addHelpText('after', COMMAND_HELP)
@@ -109,7 +116,7 @@ function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
 async function status(options: StatusOptions, context: Context): Promise<void> {
   const { json, watch: isWatching, os = false } = options
   if (isWatching && json)
-    throw new UsageError('--json prints one document, --watch many', 'ask again with --json alone')
+    throw new UsageError('--json cannot be combined with --watch', 'poll with --json instead')
   const client = context.connect(options)
   if (isWatching) return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT : ROLLOUT), os)
   const document = withOsRollout(await client.status(), os)
@@ -134,20 +141,20 @@ const OS_ROLLOUT: WatchedPart = {
   isOver: (document) => isOver(withOsRollout(document, true)),
 }
 
-/** Done, or a person is needed. */
+/** Whether watching should stop, because the rollout has ended or needs an operator. */
 function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
   switch (rollout?.state) {
     case 'running':
     case 'paused':
       return false
     case 'aborted': {
-      // Machines that are changing still finish, unless lost.
+      // After an abort, wait for machines that are in the middle of their step, unless they are lost.
       const holders = [act, ...turns].map((one) => one?.node)
       const isLost = (lastSeenMs: number | null): boolean =>
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
-    // An act held now is the failed machine's.
+    // A halted rollout is over even if a lock is held, because that lock belongs to the failed machine.
     case 'halted':
     case 'done':
     case undefined:

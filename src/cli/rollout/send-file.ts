@@ -1,3 +1,5 @@
+/** Uploads an image file to a member, with progress output and resumption after interruptions. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
@@ -11,13 +13,13 @@ import { isDaemonAway } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
 import { PieceSender, type UploadAnswer } from './piece-sender.ts'
 
-/** Longer than a router or the member takes to restart. */
-const PATIENCE_MS = 5 * 60_000
+/** How long to retry an interrupted upload. This is longer than a router or member takes to restart. */
+const RETRY_FOR_MS = 5 * 60_000
 const RETRY_MS = 2_000
 
 /**
- * @param measured if the caller has read the file already
- * @returns the source by which the member knows the file
+ * Uploads the file, and returns the `upload:` reference under which the member stores it.
+ * @param measured the checksum and size, if the caller has already computed them
  */
 export async function sendFile(
   file: ImageFile,
@@ -35,14 +37,14 @@ export async function sendFile(
   const wanted = { sha256, size, form: file.form, isSigned }
   let bytes = arrived(await client.upload(wanted), file)
   if (bytes === wanted.size) context.remark('the cluster has this file already')
-  else if (bytes > 0) context.remark(`${inMebibytes(bytes)} have arrived before; sending the rest`)
+  else if (bytes > 0) context.remark(`${inMebibytes(bytes)} were already uploaded; sending the rest`)
   using progress = progressOf(wanted.size, context)
   const sender = new PieceSender(client, wanted)
   while (bytes < wanted.size) {
     progress.show(bytes, sender.changedBytes)
     let offset = bytes
     for await (const piece of piecesOf(file.read(), UPLOAD_PIECE_BYTES, bytes)) {
-      bytes = arrived(await patiently(() => sender.send(piece, offset), progress.remark, context), file)
+      bytes = arrived(await withRetries(() => sender.send(piece, offset), progress.remark, context), file)
       progress.show(bytes, sender.changedBytes)
       offset += piece.length
       if (bytes !== offset) break
@@ -67,25 +69,25 @@ function arrived(answer: UploadAnswer, file: ImageFile): number {
   throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
 }
 
-async function patiently<T>(ask: () => Promise<T>, remark: Context['remark'], { io }: Context): Promise<T> {
+async function withRetries<T>(ask: () => Promise<T>, remark: Context['remark'], { io }: Context): Promise<T> {
   for (let over: AbortSignal | null = null; ; await sleep(RETRY_MS)) {
     try {
       return await ask()
     } catch (error) {
       if (!isDaemonAway(error)) throw error
       if (over === null) remark(`${errorText(error)}; trying again`)
-      over ??= io.timeout(PATIENCE_MS)
+      over ??= io.timeout(RETRY_FOR_MS)
       if (over.aborted)
         throw new CliError(
           'MUSTER_E_NOT_REACHED',
-          `the file was not sent to its end: ${errorText(error)}`,
-          'run the command again within a day: it goes on where it stopped',
+          `the upload was interrupted: ${errorText(error)}`,
+          'run the command again within a day to resume the upload',
         )
     }
   }
 }
 
-/** A terminal gets one line that changes, and a script a line for each tenth. */
+/** Reports upload progress: as one updating line on a terminal, and otherwise as a line for every 10 %. */
 function progressOf(size: number, { io: { stderr }, remark }: Context) {
   let tenths = -1
   let isLineOpen = false

@@ -5,7 +5,7 @@ import { type ChangeOptions, changeSettings } from '../config/change-settings.ts
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 
-/** Whoever rolls back means to go back, also to an older release. */
+/** The options for a rollback, which implies consent to a downgrade. */
 export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
 
 export interface SettingsRollback {
@@ -14,8 +14,8 @@ export interface SettingsRollback {
 }
 
 /**
- * @param flags `--os` or `--settings`, else the last rollout counts
- * @returns null for the operating system
+ * Returns the current and previous settings, or null if the rollback concerns the operating system.
+ * @param flags `os` or `settings` selects the rollout; the default is the latest rollout
  */
 export async function settingsToRollBack(
   client: DaemonClient,
@@ -32,7 +32,7 @@ export async function settingsToRollBack(
   )
 }
 
-/** @returns false for the operating system */
+/** Rolls back the settings. Returns false without doing anything if the rollback concerns the operating system. */
 export async function rollBackSettings(
   flags: ReadonlySet<string>,
   options: ChangeOptions,

@@ -1,3 +1,5 @@
+/** Implements `muster upgrade`, which starts an operating system rollout. */
+
 import { existsSync, readFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import { type Command as CliCommand, InvalidArgumentError } from 'commander'
@@ -23,6 +25,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { withConfig } from '../image/with-config.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
@@ -51,45 +54,45 @@ interface Options extends UpgradeOptions {
 type Image = OsRelease['images'][number]
 
 const HELP = `
-IMAGE is one of these:
+IMAGE has one of five forms.
 
-A file of this computer, also with --cluster: [ARCH=]PATH. That is the disk image of \`muster image build\`, of which only
-the system is sent, with --with-config also the machine's keys of the cloud-config, and never the token;
-an archive of \`docker save\`; or a file system with kernel and initrd in it. The last
-two may be packed with gzip or zstd. It is sent to one machine, and the others get it from there. After a cut the command
-goes on where it stopped, also if you run it again within a day.
+[ARCH=]PATH is a file on this computer, which also works with --cluster. It can be a disk image from \`muster image
+build\`, a \`docker save\` archive, or a file system image that contains a kernel and initrd. The last two may be
+compressed with gzip or zstd. From a disk image, muster uploads only the operating system and never the token;
+--with-config adds the machine settings of the cloud-config. The file is uploaded to one machine, which distributes it.
+An interrupted upload resumes, even if you rerun the command up to a day later.
 
-A container image: docker://REGISTRY/NAME:TAG, or oci:…. The daemon's machine resolves the tag, makes a file system of it, and
-gives that to all others; with --arch also for other architectures. os.registries in its configuration has logins and
-mirrors. Instead of a registry it takes a path on that machine: an archive (ocifile:PATH), an OCI layout (ocidir:PATH[:TAG]),
-a directory (dir:PATH) or a file (file:PATH).
+docker://REGISTRY/NAME:TAG or oci:… is a container image. The daemon resolves the tag, converts the image to a file
+system image, and distributes it. Use --arch to include other architectures, and os.registries to configure credentials
+and mirrors. You can also name a path on the daemon's machine: an archive (ocifile:PATH), an OCI layout
+(ocidir:PATH[:TAG]), a directory (dir:PATH) or a file (file:PATH).
 
-A file system with kernel and initrd in it: [ARCH=]ADDRESS@sha256:DIGEST, such as
+[ARCH=]URL@sha256:DIGEST is a downloadable file system image that contains a kernel and initrd:
   https://files.example.org/os-v2.img@sha256:9f86d0…  or  arm64=https://…@sha256:60303a…
-ARCH is amd64, arm64…; without it, the image is for every machine. It is downloaded once, and the machines get it from each
-other.
+ARCH is an architecture such as amd64 or arm64. Without it, the image applies to every machine. The image is downloaded
+once and then shared between the machines.
 
-An image of \`muster bundle load\` on the daemon's machine: bundle:NAME, as that command prints it.
+bundle:NAME is an image that \`muster bundle load\` has stored on the daemon's machine.
 
-A name for the system's own tool, which downloads it on each machine: ref:WORDS, such as
+ref:WORDS is a reference for the operating system's own update tool, which downloads the update on each machine:
   ref:dup                          MicroOS, SLE Micro (or up, patch)
-  ref:debian:stable/amd64          OSTree: REMOTE:BRANCH, or a fixed one with @COMMIT
+  ref:debian:stable/amd64          OSTree: REMOTE:BRANCH, optionally with @COMMIT
   ref:fedora:fedora/41/x86_64/iot  rpm-ostree: also a version or a commit
   ref:pc-kernel=1234               Ubuntu Core: a snap and its revision
-  ref:4081.2.0                     Flatcar, which from then on no longer updates itself
+  ref:4081.2.0                     Flatcar; disables its automatic updates
   ref:v0.21.5-k3s2r1               k3OS
 
-If os.keys is set, images need signatures of minisign, made over the image's file; muster does not check cosign. For
-containers that the system's own tool downloads (bootc, rpm-ostree…), sign the line with the digest:
+If os.keys is set, each image file needs a minisign signature. muster does not verify cosign signatures. For a container
+image that the operating system's own tool downloads (such as bootc or rpm-ostree), sign its digest:
   crane digest IMAGE >os.digest; minisign -S -m os.digest
-For other containers muster makes the file system first, and says where that is, so that you can sign it.
+For other container images, muster first creates the file system image and prints its path, so that you can sign it.
 
-Servers go one by one, each only while the others are a healthy majority, the leader last; then agents. A machine that is
-not healthy within --health-deadline boots what it ran before, and the rollout halts.
+Servers are upgraded one at a time with the leader last, and only while the other servers form a healthy majority.
+Agents follow. If a machine is not healthy within --health-deadline, it boots its previous image and the rollout halts.
 ${COMMAND_HELP}
---dry-run does everything but start the rollout: it sends the file or makes the image, and says what delays the upgrade,
-or why it would be refused (exit code 1); with --json {"order": [{"name", "role", "runs", "canary"}], "target", "message"},
-and with --with-config "config": [{"machines", "isKnown", "changes"}].
+--dry-run uploads or converts the image, but does not start the rollout. It reports what would delay the upgrade, or why
+it would be rejected (exit code 1). Its JSON output is {"order": [{"name", "role", "runs", "canary"}], "target",
+"message"}. --with-config adds "config": [{"machines", "isKnown", "changes"}].
 
 Examples:
   muster --cluster shop-12 upgrade shop-12.img --with-config
@@ -98,23 +101,27 @@ Examples:
   muster rollout status
   muster rollout rollback --why "the new kernel loses the NIC"`
 
-export const MAX_UNAVAILABLE_HELP = 'agents that may be down at once'
-export const DEADLINE_HELP = 'how long a machine may take from its boot until it is healthy'
+export const MAX_UNAVAILABLE_HELP = 'how many agents may be down at the same time'
+export const DEADLINE_HELP = 'how long a machine may take to become healthy after booting'
 export const SNAPSHOT_HELP =
-  'first take a snapshot of the datastore: for images with another minor version of Kubernetes'
-export const WINDOW_HELP = 'when machines may reboot, by their own clocks: 02:00-05:00'
+  'take a datastore snapshot first; use this if the image changes the Kubernetes minor version'
+export const WINDOW_HELP = 'the maintenance window for reboots, by each machine’s clock, such as 02:00-05:00'
 
 export function addUpgrade(program: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(program.command('upgrade')))
-    .summary('boot another image on every machine, one after another')
+    .helpGroup(HELP_GROUPS.upgrades)
+    .summary('upgrade the operating system on all machines')
     .description('Upgrades the operating system of all machines that boot from images.')
-    .argument('<image...>', 'a file, [ARCH=]ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS')
+    .argument('<image...>', 'a file, [ARCH=]URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS')
     .option('--named <version>', 'a name for the version', parseVersionName)
     .option('--signature <file...>', 'minisign signatures, in the order of the images')
-    .option('--arch <arch...>', 'architectures to make a container image for (default: this machine’s)')
+    .option(
+      '--arch <arch...>',
+      'the architectures to convert a container image for (default: this machine’s)',
+    )
     .option(
       '--canary <n>',
-      'how many machines go first; then you check them, and resume',
+      'upgrade this many machines first, then pause until you resume the rollout',
       parseWholeNumber,
       DEFAULT_POLICY.canary,
     )
@@ -123,13 +130,13 @@ export function addUpgrade(program: CliCommand, context: Context): void {
     .option('--window <hours>', WINDOW_HELP)
     .option(
       '--with-config',
-      'also bring accounts, keys, time, files, commands and network of the disk image’s cloud-config',
+      'also apply the accounts, keys, time settings, files, commands and network settings from the disk image’s cloud-config',
     )
     .option('--snapshot', SNAPSHOT_HELP)
     .option('--accept-downtime', DOWNTIME_HELP)
     .option(
       '--dry-run',
-      'check the image, and show the order of machines and what prevents the upgrade, without starting it',
+      'check the image, and show the upgrade order and any blockers, without starting the rollout',
     )
     .addHelpText('after', HELP)
     .action((images: string[], options: Options) => upgrade(images, options, context))
@@ -149,7 +156,7 @@ async function upgrade(words: readonly string[], options: Options, context: Cont
   const { planned, config } = await withConfigs(await planUpgrade(words, options, context), options, context)
   const { order, policy } = planned
   if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
-  // Checked before the image is sent or made, which may take minutes.
+  // Validate the upgrade before uploading or converting the image, which can take minutes.
   if (planned.target.images.length === 0) await dryRun(planned, options, context)
   const target = await resolveTarget(planned, options, context)
   const lines = upgradeOrderLines({ order, target })
@@ -160,12 +167,12 @@ async function upgrade(words: readonly string[], options: Options, context: Cont
   else context.print([...lines, plain(message)].join('\n'))
 }
 
-/** Says what changes, before anything is sent. */
+/** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */
 async function withConfigs(planned: PlannedUpgrade, options: Options, context: Context) {
   if (options.withConfig !== true) return { planned }
   if (planned.files.length === 0)
     throw new UsageError(
-      '--with-config goes with a disk image on this computer',
+      '--with-config requires a disk image on this computer',
       'name the file that `muster image build` made',
     )
   const files = await Promise.all(
@@ -187,13 +194,13 @@ interface FileToSend {
 
 export interface PlannedUpgrade {
   readonly order: readonly UpgradeStep[]
-  /** Without images if the daemon still has to make them. */
+  /** The release to install. Its image list is empty if the daemon still has to create the images. */
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
-  /** What the daemon makes the image from; null if machines can use the addresses directly. */
+  /** The source that the daemon converts to an image, or null for URLs and uploaded files. */
   readonly source: string | null
   readonly signature: string | null
-  /** In place of a source. */
+  /** The local files to upload. If there are any, `source` is null. */
   readonly files: readonly FileToSend[]
 }
 
@@ -215,7 +222,7 @@ export async function planUpgrade(
   const files = words.some(isPath) ? await filesToSend(words, signatures, options) : []
   const isGiven = source === null && files.length === 0
   if (source === null && files.length !== 1 && options.arch !== undefined)
-    throw new UsageError('--arch goes with a container image', 'write ARCH= before each image')
+    throw new UsageError('--arch requires a container image', 'write ARCH= before each image')
   const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
   const order = upgradeOrder(await context.connect(options).status(), policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
@@ -224,7 +231,7 @@ export async function planUpgrade(
 
 const ARCHITECTURE = /^([a-z0-9]{1,32})=/
 
-/** A word that names no file is a mistyped path only if it looks like one. */
+/** Whether an argument is a local path: either the file exists, or the argument looks like a path. */
 function isPath(word: string): boolean {
   const path = word.replace(ARCHITECTURE, '')
   if (needsDaemon(path) || /^(https?|file):/.test(path)) return false
@@ -242,7 +249,7 @@ async function filesToSend(
     (!words.every(isPath) || named.includes(undefined) || new Set(named).size < words.length)
   )
     throw new UsageError(
-      'several images must all be files or all be addresses, each for another architecture',
+      'several images must all be files or all be URLs, each for another architecture',
       'such as amd64=shop-12.img arm64=shop-12-arm64.img',
     )
   const files: FileToSend[] = []
@@ -257,13 +264,13 @@ async function filesToSend(
   return files
 }
 
-/** For the dry run of an image that is not made yet: the checks do not depend on it. */
+/** Stands in for an image that does not exist yet during a dry run, whose checks do not depend on the image. */
 const PLACEHOLDER_IMAGE: OsRelease = {
   version: null,
   images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],
 }
 
-/** @returns what delays or prevents the upgrade */
+/** Has the leader validate the upgrade. Returns its message about any delays, or throws if it rejects the upgrade. */
 export async function dryRun(
   { order, target, policy }: PlannedUpgrade,
   options: UpgradeOptions,
@@ -276,7 +283,7 @@ export async function dryRun(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
 }
 
-/** The daemon first has to make an image of it, or resolve the name. */
+/** Whether the daemon must convert or resolve this source before the rollout can start. */
 const needsDaemon = (word: string): boolean =>
   /^(?:docker|oci|ocifile|ocidir|dir|ref|bundle):/.test(word) ||
   (word.startsWith('file:') && !word.includes('@sha256:'))
@@ -295,7 +302,7 @@ export async function resolveTarget(
     )
     const answer = await client.image({ ...wanted, source: sent })
     if (!answer.ok) {
-      // The member knows the file only by its checksum.
+      // The member knows the file only by its checksum, so put the user's file name into the message.
       const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
       throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
     }
@@ -312,7 +319,7 @@ export async function resolveTarget(
   return { version: options.named ?? answer.version, images: answer.images }
 }
 
-/** As k3s and k0s write their versions: v1.33.10+k3s1. */
+/** Matches a k3s or k0s version, such as v1.33.10+k3s1. */
 const RELEASE = /^v?\d+\.\d+(\.\d+)?(\+k[03]s\S*)?$/
 
 export function parseImage(word: string, signature: string | null): Image {
@@ -330,7 +337,7 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'write the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]ADDRESS@sha256:DIGEST for a file elsewhere, with an http, https or file address and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own tool',
+    'write the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]URL@sha256:DIGEST for a file elsewhere, with an http, https or file URL and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own tool',
   )
 }
 
@@ -367,21 +374,21 @@ export function outOfRange({ issues: [issue] }: ZodError): UsageError {
   const key = String(issue?.path[0])
   return new UsageError(
     `${FLAGS[key] ?? key}: ${issue?.message ?? 'out of range'}`,
-    'canaries are 0 to 64, unavailable agents 1 to 64, the deadline is 30s to 24h, hours such as 22:30-05:00',
+    '--canary takes 0 to 64, --max-unavailable 1 to 64, --health-deadline 30s to 24h, and --window a range such as 22:30-05:00',
   )
 }
 
 interface UpgradeStep {
   readonly name: string
   readonly role: 'server' | 'agent'
-  /** Version or digest of the running image; null if the machine has none, or is silent. */
+  /** The version or digest of the running image, or null if the machine has none or is unreachable. */
   readonly runs: string | null
   readonly canary: boolean
 }
 
 /**
- * Canaries (agents first), then servers with the leader last, then agents. Within each group, machines that
- * have the image go first, which is not known here.
+ * Predicts the upgrade order: canaries (agents first), then servers with the leader last, then agents. The real order
+ * within a group may differ, because machines that already have the image go first.
  */
 function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: RolloutPolicy): UpgradeStep[] {
   const members = nodes.flatMap(({ id, name, role, os }) =>

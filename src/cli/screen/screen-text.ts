@@ -1,4 +1,4 @@
-/** What a machine shows on its own screen, above the login prompt. Everybody in the room can read it. */
+/** Renders the status above the console's login prompt. It must not contain secrets, because anyone can read it. */
 import { mapTexts, redactOwnSentence } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { bySeverity, waitingText } from '../../host/api/status-text.ts'
@@ -16,22 +16,22 @@ export interface ScreenFacts {
     | { readonly kind: 'running'; readonly status: StatusDocument }
     | { readonly kind: 'starting' }
     | { readonly kind: 'away' | 'silent'; readonly why: Explanation }
-  /** The first thing that went wrong when the cloud-config was applied. */
+  /** The first error from applying the cloud-config, if any. */
   readonly cloudConfig: Explanation | null
 }
 
-/** The smallest screen has 80 columns and 25 rows. A line that fills its row would be followed by an empty one. */
+/** The smallest console is 80x25. The last column stays empty, because a full line would wrap. */
 const WIDTH = 79
-/** The rest is for the prompt. */
+/** The number of rows for the status. The remaining rows are for the login prompt. */
 const ROWS = 22
 const LINKS_MAX = 4
-/** For a message, and again for its hint. */
+/** The maximum number of lines for a message, and separately for its hint. */
 const LINES_MAX = 6
-/** The interfaces that a cloud-config can make. Those of Kubernetes are left out by their names. */
+/** The interface types to show, which are those that a cloud-config can configure. */
 const KINDS = [null, 'bond', 'vlan', 'bridge']
 const OF_KUBERNETES = /^(cni|kube|docker)/
 
-/** In the format of /etc/issue, where a backslash begins a command to agetty. */
+/** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
 export function screenText(given: ScreenFacts, now: Date): string {
   const facts = mapTexts(given, (text) => forConsole(redactOwnSentence(plain(text))))
   const terminal = terminalOf({ isTTY: true, columns: WIDTH, write: () => undefined }, {})
@@ -50,7 +50,7 @@ export function screenText(given: ScreenFacts, now: Date): string {
   return `${text.replaceAll('…', '~').replaceAll('\\', '\\\\')}\n\n`
 }
 
-/** The kernel's own font has little more than ASCII. */
+/** Replaces typographic characters, because the kernel's console font has little more than ASCII. */
 const forConsole = (text: string): string =>
   text.replace(/[‘’]/g, "'").replace(/[“”]/g, '"').replaceAll('…', '...')
 
@@ -59,12 +59,12 @@ function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
     .filter(({ kind, name }) => KINDS.includes(kind) && !OF_KUBERNETES.test(name))
     .toSorted((a, b) => Number(b.ips.length > 0) - Number(a.ips.length > 0))
     .slice(0, LINKS_MAX)
-  if (shown.length === 0) return [warn('This machine has no network card that the system has a driver for.')]
+  if (shown.length === 0) return [warn('No network interface was found. A driver may be missing.')]
   const width = Math.max(...shown.map(({ name }) => name.length))
   return shown.map(({ name, address, isConnected, ips }) => {
-    const isOwnChoice = ips.length > 0 && ips.every((ip) => ip.startsWith('169.254.'))
-    const remark = !isConnected ? warn('not connected') : isOwnChoice ? warn('(no answer from DHCP)') : []
-    return `${name.padEnd(width)}  ${address}  ${[ips, remark].flat().join(' ')}`.trimEnd()
+    const isLinkLocal = ips.length > 0 && ips.every((ip) => ip.startsWith('169.254.'))
+    const note = !isConnected ? warn('not connected') : isLinkLocal ? warn('(no answer from DHCP)') : []
+    return `${name.padEnd(width)}  ${address}  ${[ips, note].flat().join(' ')}`.trimEnd()
   })
 }
 

@@ -1,4 +1,4 @@
-/** Keeps the text on the machine's own screen up to date. agetty shows it, so that people can still log in there. */
+/** Keeps the status on the machine's console up to date. agetty displays it, so the login prompt keeps working. */
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -14,7 +14,7 @@ import { type Explanation, failureOf } from '../framework/failure.ts'
 import { readLinks } from '../network-interfaces.ts'
 import { type ScreenFacts, screenText } from './screen-text.ts'
 
-/** Somebody who plugs in a cable waits this long to see it. Each look asks the daemon, and starts `ip`. */
+/** The refresh interval. Each refresh queries the daemon and runs `ip`. */
 const EVERY_MS = 10_000
 const PROGRAM = { timeoutMs: 60_000 }
 const CLOUD_CONFIG_ERRORS = '/run/muster-cloud-config/faults'
@@ -23,14 +23,14 @@ const CLOUD_INIT_RESULT = '/run/cloud-init/result.json'
 export function addScreen(program: Command, context: Context): void {
   withSocket(program.command('screen', { hidden: true }))
     .argument('<file>', 'the issue file of agetty')
-    .summary('keep the text on the machine’s own screen up to date')
+    .summary('keep the status on the console up to date')
     .description(
-      'Writes this machine’s name, addresses, cluster and worst problem into the file, and tells agetty of each change. The system of `muster image build` runs this.',
+      'Writes this machine’s name, addresses, cluster and most severe problem to the file, and reloads agetty after each change. Images from `muster image build` run this command.',
     )
-    .action((file: string, options: SocketOption) => keepUp(file, context.connect(options), context))
+    .action((file: string, options: SocketOption) => updateLoop(file, context.connect(options), context))
 }
 
-async function keepUp(file: string, client: DaemonClient, { io }: Context): Promise<void> {
+async function updateLoop(file: string, client: DaemonClient, { io }: Context): Promise<void> {
   const leaving = io.leaving()
   let shown = ''
   for (;;) {
@@ -51,20 +51,20 @@ async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<Scr
   try {
     return { kind: 'running', status: await client.status(leaving) }
   } catch (error) {
-    if (error instanceof NoDaemonError) return whyAway()
+    if (error instanceof NoDaemonError) return serviceState()
     const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
     return { kind: 'silent', why: { message, hint } }
   }
 }
 
-async function whyAway(): Promise<ScreenFacts['muster']> {
+async function serviceState(): Promise<ScreenFacts['muster']> {
   const properties = '--property=ActiveState,Result,NRestarts,Job'
   const { stdout } = await runProgram('systemctl', ['show', properties, 'muster'], PROGRAM)
   const has = (line: RegExp): boolean => line.test(stdout)
-  const isOnItsWay = has(/^(ActiveState=activating|Job=\d+)$/m)
-  const hasFailed = !has(/^Result=success$/m) || (isOnItsWay && !has(/^NRestarts=0$/m))
+  const isStarting = has(/^(ActiveState=activating|Job=\d+)$/m)
+  const hasFailed = !has(/^Result=success$/m) || (isStarting && !has(/^NRestarts=0$/m))
   if (!hasFailed) {
-    if (isOnItsWay) return { kind: 'starting' }
+    if (isStarting) return { kind: 'starting' }
     return {
       kind: 'away',
       why: { message: 'it was stopped', hint: 'run `systemctl start muster`, or reboot' },
@@ -83,14 +83,14 @@ async function whyAway(): Promise<ScreenFacts['muster']> {
 
 const entrySchema = z.object({ MESSAGE: z.string().catch(''), _STREAM_ID: z.string() })
 
-/** Runs that fail at once say nothing but their errors. Taken as one, they would show a mistake that is mended. */
+/** Extracts the daemon's last run from the journal, because errors of earlier runs may already be fixed. */
 export function lastRunIn(journal: string): string {
   const entries = journal.split('\n').flatMap((line) => entrySchema.safeParse(jsonOrNull(line)).data ?? [])
   const last = entries.at(-1)?._STREAM_ID
   return entries.flatMap(({ MESSAGE, _STREAM_ID }) => (_STREAM_ID === last ? MESSAGE : [])).join('\n')
 }
 
-/** The first of the errors with which a verb of muster ended last. */
+/** Parses the errors at the end of a muster command's output, and returns the first of them. */
 export function complaintIn(output: string): Explanation | null {
   const lines = output.trimEnd().split('\n')
   const last = lines.slice(lines.findLastIndex((line) => !/^(muster: | {2})/.test(line)) + 1)
@@ -103,13 +103,13 @@ const resultSchema = z.object({ v1: z.object({ errors: z.array(z.unknown()) }) }
 
 function cloudConfigError(): Explanation | null {
   const textOf = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
-  const fault = complaintIn(textOf(CLOUD_CONFIG_ERRORS))
-  if (fault !== null) return fault
-  // Its own words may quote a command, with a password in it.
+  const firstError = complaintIn(textOf(CLOUD_CONFIG_ERRORS))
+  if (firstError !== null) return firstError
+  // Do not show cloud-init's error text, because it may quote a command that contains a password.
   const errors = resultSchema.safeParse(jsonOrNull(textOf(CLOUD_INIT_RESULT))).data?.v1.errors ?? []
   if (errors.length === 0) return null
   return {
-    message: 'cloud-init could not do all of it',
+    message: 'cloud-init reported errors',
     hint: '`sudo cloud-init status --long` says what failed',
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Chooses a verb's cluster: `--cluster` or `--socket`, else MUSTER_CLUSTER, MUSTER_SOCKET, `muster context
- * use`, and last the daemon here.
+ * Selects the cluster that a command addresses. The order of precedence is `--cluster` or `--socket`, MUSTER_CLUSTER,
+ * MUSTER_SOCKET, `muster context use`, and finally the local daemon.
  */
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
@@ -11,8 +11,8 @@ import { nearest } from '../framework/nearest.ts'
 import { contextsPath } from './contexts-path.ts'
 
 /**
- * For this machine only. If environment or `muster context use` choose a cluster, `always` ignores that, and
- * `never` refuses: the user may mean a machine there.
+ * The commands that only work locally. If a default cluster is set, `always` commands run locally anyway, while `never`
+ * commands fail because the user may have meant a remote machine.
  */
 const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
   up: 'always',
@@ -25,16 +25,16 @@ const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
 }
 
 export async function chooseCluster(
-  verb: Command,
+  command: Command,
   named: string | undefined,
   context: Context,
 ): Promise<void> {
-  const path = pathOf(verb)
-  const asksDaemon = verb.options.some(({ long }) => long === '--socket')
-  const { socket } = verb.opts<SocketOption>()
+  const path = pathOf(command)
+  const asksDaemon = command.options.some(({ long }) => long === '--socket')
+  const { socket } = command.opts<SocketOption>()
   const { env } = context.io
-  // `muster run --all` is about the cluster.
-  const here = verb.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[path]
+  // Unlike plain `muster run`, `muster run --all` also works remotely.
+  const here = command.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[path]
   if (named !== undefined && (!asksDaemon || here !== undefined)) {
     throw new UsageError(
       `\`muster ${path}\` only works on the machine where you type it, not with --cluster`,
@@ -47,7 +47,7 @@ export async function chooseCluster(
   const file = contextsPath(context.io)
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
   if (asked === undefined && (env.MUSTER_SOCKET || !existsSync(file))) return
-  // Most verbs are for this machine.
+  // Load the YAML parser lazily, because most commands use the local daemon.
   const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
   const { all, current, faulty } = readContexts(file)
   const name = asked ?? current
@@ -62,7 +62,7 @@ export async function chooseCluster(
   }
   const site = all.get(name)
   if (site === undefined) {
-    // A name that the file cannot have may be the one that was meant.
+    // The user may have meant an entry whose name is invalid, so report that error.
     const [misnamed] = [...faulty].filter(([each]) => !CONTEXT_NAME.test(each))
     throw (
       faulty.get(name) ??
@@ -75,7 +75,7 @@ export async function chooseCluster(
       )
     )
   }
-  // As `muster image build` leaves it. Whoever answered would be called a stranger.
+  // `muster image build` creates a context without members, with which no machine would be trusted.
   if (Object.keys(site.members).length === 0) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(
@@ -88,7 +88,7 @@ export async function chooseCluster(
   context.useRemoteCluster(remoteClusterOf(name, site, file))
 }
 
-function pathOf(verb: Command): string {
-  const above = verb.parent
-  return above === null || above.parent === null ? verb.name() : `${pathOf(above)} ${verb.name()}`
+function pathOf(command: Command): string {
+  const above = command.parent
+  return above === null || above.parent === null ? command.name() : `${pathOf(above)} ${command.name()}`
 }

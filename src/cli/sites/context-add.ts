@@ -1,4 +1,4 @@
-/** `muster context add`: first contact with a cluster. The user decides whether to trust its members. */
+/** Implements `muster context add`, which connects to a cluster and asks the user to trust its members. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -23,13 +23,14 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-The members need \`muster: {remote: {}}\` in their configuration, and listen on port 7948. The first that answers lists the
-members. Compare the IDs with those of \`muster node list\` on a server: from then on your computer trusts only these
-machines, and those that they let join. In a script, name a member with --member instead.
+The members must enable the remote API with \`muster: {remote: {}}\`, which listens on port 7948. Generate a key on this
+computer with \`muster operator new FILE\`, and authorize it with \`muster operator add\` on a server.
 
-Make the key with \`muster operator new FILE\` here, and allow it with \`muster operator add\` on a server.
+The command shows the member list from the first address that responds. Compare the IDs with \`muster node list\` on a
+server. After you confirm, this computer trusts only those machines and the machines that they admit. In a script, pass
+a trusted ID with --member instead.
 
-Exit codes: 0 done, 1 it failed or you said no, 2 wrong usage, 3 no member answers.
+Exit codes: 0 success, 1 failed or cancelled, 2 usage error, 3 cluster unreachable.
 
 Examples:
   muster context add shop-12 192.0.2.11 192.0.2.12 --key ~/.config/muster/me.pem
@@ -38,12 +39,12 @@ Examples:
 export function addContextAdd(group: Command, context: Context): void {
   withJson(group.command('add'))
     .argument('<name>', 'your name for the cluster')
-    .argument('<address...>', 'HOST or HOST:PORT of a member; several, in case one is off')
+    .argument('<address...>', 'HOST or HOST:PORT of a member; give several in case one is down')
     .summary('add a cluster')
-    .description('Adds a cluster, for `muster --cluster NAME`.')
+    .description('Registers a cluster for use with `muster --cluster NAME`.')
     .requiredOption('--key <file>', "an operator's or a reader's private key")
     .option('--member <id>', 'trust this machine without asking; can be repeated', collectValues)
-    .option('--yes', 'do not ask')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((name: string, addresses: string[], options: Options) => add(name, addresses, options, context))
 }
@@ -101,7 +102,7 @@ async function add(
   if (!options.json) context.print(membersTable(status, id, address))
   if (isAsked && context.io.stdin.isTTY !== true)
     throw new UsageError(
-      'this needs confirmation, and there is no terminal to ask at',
+      'this needs confirmation, and there is no terminal',
       `compare the ID with the machine’s own, and add --member ${id}; or add --yes`,
     )
   if (isAsked)

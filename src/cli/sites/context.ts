@@ -1,6 +1,9 @@
+/** Implements `muster context`, which manages the user's list of remote clusters. */
+
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { nearest } from '../framework/nearest.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'
@@ -10,19 +13,19 @@ import { type ClusterContext, type ClusterContexts, changeContexts, readContexts
 import { contextsPath } from './contexts-path.ts'
 
 const HELP = `
-The list is in $MUSTER_CONTEXTS, else ~/.config/muster/contexts.yaml. It contains no secrets; keys have their own files.
-docs/remote.md says how to prepare a cluster.
+Contexts are stored in $MUSTER_CONTEXTS, or in ~/.config/muster/contexts.yaml by default. The file contains no secrets,
+because keys are stored separately. See docs/remote.md for how to prepare a cluster.
 
-Exit codes: 0 done, 1 it failed, 2 wrong usage, 3 no member answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable.`
 
 export function addContext(program: Command, context: Context): Command {
   const group = program
     .command('context')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('manage the clusters that you reach from here')
-    .description('The clusters that `muster --cluster NAME` reaches from this computer.')
+    .helpGroup(HELP_GROUPS.access)
+    .summary('manage connections to remote clusters')
+    .description('Manages the remote clusters that you can select with `muster --cluster NAME`.')
   addContextAdd(group, context)
   withJson(group.command('list'))
     .summary('list the clusters')
@@ -30,15 +33,15 @@ export function addContext(program: Command, context: Context): Command {
     .addHelpText('after', HELP)
     .action((options: JsonOption) => list(options, context))
   withJson(group.command('use'))
-    .argument('[cluster]', 'the new default (without it: the daemon of this machine)')
+    .argument('[cluster]', 'the new default cluster; omit it to use the local daemon')
     .summary('choose the default cluster')
-    .description('Chooses the cluster for verbs without --cluster.')
+    .description('Chooses the cluster for commands without --cluster.')
     .addHelpText('after', HELP)
     .action((name: string | undefined, options: JsonOption) => use(name ?? null, options, context))
   withJson(group.command('remove'))
-    .argument('<cluster>', 'as `muster context list` shows it')
-    .summary('forget a cluster')
-    .description('Removes a cluster from the list. The key’s file and the cluster stay as they are.')
+    .argument('<cluster>', 'a name from `muster context list`')
+    .summary('remove a cluster from the list')
+    .description('Removes a cluster from the list. The key file and the cluster itself are not changed.')
     .addHelpText('after', HELP)
     .action((name: string, options: JsonOption) => remove(name, options, context))
   return group
@@ -74,24 +77,24 @@ const row = (name: string, site: ClusterContext, isCurrent: boolean): string[] =
 
 async function use(name: string | null, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
-    if (name !== null) mustBe(name, sites)
+    if (name !== null) requireContext(name, sites)
     return { current: name }
   })
   if (json) return context.printJson({ ok: true, current: name })
   const whom = name === null ? 'the daemon of this machine' : `the cluster ${name}`
-  context.print(plain(`verbs without --cluster go to ${whom} from now on`))
+  context.print(plain(`commands without --cluster go to ${whom} from now on`))
 }
 
 async function remove(name: string, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
-    if (!sites.faulty.has(name)) mustBe(name, sites)
+    if (!sites.faulty.has(name)) requireContext(name, sites)
     return { sites: new Map([[name, null]]), ...(sites.current === name ? { current: null } : {}) }
   })
   if (json) context.printJson({ ok: true })
   else context.print(plain(`${name} is no longer in the list`))
 }
 
-function mustBe(name: string, { all, faulty }: ClusterContexts): void {
+function requireContext(name: string, { all, faulty }: ClusterContexts): void {
   if (all.has(name)) return
   const hint = all.size === 0 ? 'there are none yet' : nearest(name, [...all.keys()], 'clusters')
   throw faulty.get(name) ?? new UsageError(`no cluster is called ${name} here`, hint)

@@ -1,6 +1,6 @@
 /**
- * contexts.yaml: the user's clusters. People may edit it too: their comments survive. It has no secrets, but
- * names the trusted machines, so only its owner may write it.
+ * Reads and updates contexts.yaml, the user's list of clusters, and preserves comments in it. The file has no secrets,
+ * but only its owner may write it because it lists the trusted machines.
  */
 import {
   closeSync,
@@ -39,7 +39,7 @@ import { nearest } from '../framework/nearest.ts'
 
 export const CONTEXT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
-/** YAML reads `12` as a number. */
+/** Accepts numbers as strings, because YAML parses a name such as `12` as a number. */
 const wordSchema = z.union([z.string(), z.number()]).transform(String)
 
 const ADDRESSES_MAX = 64
@@ -51,17 +51,17 @@ const siteSchema = z.strictObject({
     .max(ADDRESSES_MAX),
   key: z.string().min(1).max(4_096),
   network: wordSchema.nullable().default(null),
-  /** Trusted, by ID. */
+  /** The trusted members, keyed by node ID. */
   members: z.record(nodeIdSchema, z.strictObject({ name: wordSchema, server: z.boolean() })).default({}),
-  /** Answered last. */
+  /** The address that responded most recently. */
   reached: wordSchema.nullable().default(null),
   seen: z.string().max(40).nullable().default(null),
 })
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
-   * Learned from the cluster. In the file a comment marks it among `addresses`: earlier releases refuse
-   * unknown keys.
+   * The shared address that the cluster reported. It is stored in `addresses` and marked with a comment, because
+   * earlier releases reject unknown keys.
    */
   readonly shared: string | null
 }
@@ -71,7 +71,7 @@ const fileSchema = z.strictObject({
   contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
 
-/** What to write, by the key; the last two are for a cluster's entry and for the whole file. */
+/** The expected format of each key, for error messages. `entry` describes a context, and `file` the whole file. */
 const FORMS: Readonly<Record<string, string>> = {
   current: 'the name of a cluster',
   contexts:
@@ -79,7 +79,7 @@ const FORMS: Readonly<Record<string, string>> = {
   addresses: `a list of 1 to ${ADDRESSES_MAX} addresses in [ ], such as [192.0.2.1]`,
   key: 'the path of the file with your private key',
   network: 'the name of the network, or be left out',
-  members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add` writes it anew',
+  members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add` rewrites it',
   reached: 'an address, or be left out',
   seen: 'a time, or be left out',
   entry: 'a map such as `{addresses: [192.0.2.1], key: me.pem}`',
@@ -89,11 +89,11 @@ const FORMS: Readonly<Record<string, string>> = {
 export interface ClusterContexts {
   readonly current: string | null
   readonly all: ReadonlyMap<string, ClusterContext>
-  /** Entries with a mistake, which are not in `all`. They keep nobody from the other clusters. */
+  /** The errors of invalid entries. These entries are left out of `all`, so the other clusters remain usable. */
   readonly faulty: ReadonlyMap<string, UsageError>
 }
 
-/** Null removes a cluster; other keys stay. */
+/** A partial update of contexts.yaml. A null entry removes that cluster, and omitted keys are kept. */
 export interface ContextsChange {
   readonly current?: string | null
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
@@ -102,7 +102,7 @@ export interface ContextsChange {
 const SHARED = 'shared by the servers; muster keeps it up to date'
 const HEAD =
   ' Clusters that `muster --cluster NAME` reaches from here. `muster context` changes this file, and so may you.'
-/** Thousands of clusters. */
+/** The size limit for contexts.yaml, which is enough for thousands of clusters. */
 const BYTES_MAX = 4 * 1024 * 1024
 
 export const readContexts = (path: string): ClusterContexts => sitesIn(parsed(path))
@@ -130,7 +130,7 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
   return isSeq(list) ? list : null
 }
 
-/** -1: none. The only address is the user's, because a cluster needs one. */
+/** Returns the index of the shared address, or -1. A sole address never counts, so that it is never removed. */
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
     ? -1
@@ -154,12 +154,12 @@ function parsed(path: string): ParsedFile {
       ? new Document({})
       : parseDocument(text, { lineCounter: lines, uniqueKeys: false })
   keepNamesAsWritten(document)
-  const [fault] = document.errors
-  if (fault !== undefined) {
-    const line = fault.linePos?.[0].line
+  const [syntaxError] = document.errors
+  if (syntaxError !== undefined) {
+    const line = syntaxError.linePos?.[0].line
     throw unusableFile(
       path,
-      `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${fault.code})`,
+      `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${syntaxError.code})`,
     )
   }
   const violationAt = (place: readonly PropertyKey[], what: string): UsageError => {
@@ -187,11 +187,11 @@ function parsed(path: string): ParsedFile {
   return { document, current: file.data.current, sites, faulty }
 }
 
-/** Down to the keys of a member. */
+/** The nesting depth that is checked for duplicate keys, which reaches the keys of a member. */
 const DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 
-/** @param under empty for the file, else the place of a cluster's entry */
+/** Describes a schema error. `under` is the path of the cluster's entry, or empty for the whole file. */
 function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: PropertyKey[], what: string] {
   const isFile = under.length === 0
   // With `address: …` the key is unknown and `addresses` is missing. The unknown key is the more helpful error.
@@ -205,7 +205,7 @@ function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: Pr
   return [[...under, ...path], `must be ${FORMS[String(path[0] ?? (isFile ? 'file' : 'entry'))]}`]
 }
 
-/** YAML reads the names `12` and `012` as the same number. */
+/** Keeps numeric cluster names as strings, because YAML parses `12` and `012` as the same number. */
 function keepNamesAsWritten(document: Document): void {
   const clusters = document.get('contexts', true)
   const names = isMap(clusters) ? clusters.items.map(({ key }) => key) : []
@@ -213,14 +213,14 @@ function keepNamesAsWritten(document: Document): void {
     if (isScalar(name) && typeof name.value === 'number') name.value = name.source ?? String(name.value)
 }
 
-/** Replaces `b: *a` by a copy of a's lines, so that b can be changed alone. */
+/** Replaces a YAML alias such as `b: *a` with a copy, so that b can be changed without changing a. */
 function expandAliasedEntries(document: Document): void {
   const clusters = document.get('contexts', true)
   for (const entry of isMap(clusters) ? clusters.items : [])
     if (isAlias(entry.value)) entry.value = document.createNode(entry.value.toJS(document))
 }
 
-/** By name. `document.get` searches all keys each time, which takes seconds with thousands. */
+/** Indexes the entries by name. `document.get` is a linear search, which is too slow for thousands of entries. */
 function entriesOf(document: Document): Map<string, YAMLMap> {
   const clusters = document.get('contexts', true)
   const pairs = isMap(clusters) ? clusters.items : []
@@ -231,9 +231,7 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
   )
 }
 
-/**
- * @returns to be called after changes: replaces aliases (`*k`) whose anchor (`&k`) is gone by their values
- */
+/** Returns a function to call after editing. It inlines each YAML alias whose anchor the edit has removed. */
 function trackAliases(document: Document): () => void {
   const meant = new Map<Alias, unknown>()
   visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })
@@ -282,12 +280,12 @@ function textOf(path: string): string | null {
   }
 }
 
-/** Reads the file anew under a lock. Everything else in it stays, comments too. */
+/** Rereads and updates the file under a lock. Unrelated entries and comments are preserved. */
 export async function changeContexts(
   named: string,
   change: (sites: ClusterContexts) => ContextsChange,
 ): Promise<void> {
-  // Some people keep such files in a repository, and have a symbolic link here.
+  // Follow symbolic links, because some users keep the file in a dotfiles repository.
   const path = existsSync(named) ? realpathSync(named) : named
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 })
@@ -328,7 +326,7 @@ export async function changeContexts(
   }
 }
 
-/** A change takes milliseconds: an older lock is left over from a killed process. */
+/** The age at which a lock file is assumed to be left over from a killed process. Updates take milliseconds. */
 const STALE_MS = 10_000
 const WAIT_MS = 15_000
 const PAUSE_MS = 20

@@ -1,9 +1,9 @@
-/** Addresses of members: `192.0.2.11`, `rack-1.example:7948`, `[2001:db8::1]:443`. */
+/** Parses member addresses such as `192.0.2.11`, `rack-1.example:7948` and `[2001:db8::1]:443`. */
 import { isIPv6 } from 'node:net'
 import type { MemberAddress } from '../../host/api/remote/https-client.ts'
 import { UsageError } from '../framework/errors.ts'
 
-/** As `muster.remote.port`. */
+/** The default of `muster.remote.port`. */
 const PORT = 7948
 
 export function parseMemberAddress(text: string): MemberAddress {

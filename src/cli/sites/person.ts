@@ -1,4 +1,4 @@
-/** Whoever typed the command, also behind sudo: keys, contexts and images are theirs, and not root's. */
+/** Identifies the invoking user, even under sudo, so that keys, contexts and images are not owned by root. */
 import { existsSync, lchownSync, mkdirSync, realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
@@ -7,9 +7,9 @@ import { type ClusterContexts, type ContextsChange, changeContexts } from './con
 import { contextsPath } from './contexts-path.ts'
 
 export interface Person {
-  /** Null if the command runs as the person. */
+  /** The account that invoked sudo, doas or pkexec, or null if none of them was used. */
   readonly behindSudo: Account | null
-  /** Their contexts.yaml. Keys that muster makes for them lie beside it. */
+  /** The path of the user's contexts.yaml. Generated keys are stored in the same directory. */
   readonly contexts: string
 }
 
@@ -27,19 +27,19 @@ export async function personOf({ env }: Pick<Io, 'env'>): Promise<Person> {
   return { behindSudo, contexts: contextsPath({ env: own }) }
 }
 
-/** getent also knows the accounts of LDAP and its like. */
+/** Looks up an account with getent, which also covers directory services such as LDAP. */
 async function accountOf(named: string): Promise<Account | null> {
   const { ok, stdout } = await runProgram('getent', ['passwd', '--', named])
   const [name = '', , uid, gid, , home = ''] = stdout.split(':')
   return ok && uid !== '0' ? { name, uid: Number(uid), gid: Number(gid), home } : null
 }
 
-/** Makes a file that root has just written theirs. */
+/** Transfers ownership of a file to the user who invoked sudo. */
 export function giveTo({ behindSudo }: Person, path: string): void {
   if (behindSudo !== null) lchownSync(path, behindSudo.uid, behindSudo.gid)
 }
 
-/** Also the folders above it that are missing: a ~/.config of root's would break their desktop. */
+/** Creates a directory and its missing parents for the user. A root-owned ~/.config would break their desktop. */
 export function makeFolderFor(person: Person, path: string): void {
   if (existsSync(path)) return
   makeFolderFor(person, dirname(path))

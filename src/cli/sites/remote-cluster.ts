@@ -1,6 +1,6 @@
 /**
- * A client of a cluster elsewhere. Trusts only the members in contexts.yaml, and updates them from each
- * status.
+ * Creates the client for a remote cluster. It trusts only the members in contexts.yaml, and updates that list from
+ * every status response.
  */
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
@@ -22,7 +22,7 @@ const SEEN_MS = 60_000
 
 export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
 
-/** @param path null: do not write */
+/** Connects to a context. Updates are saved to the contexts file at `path`, unless `path` is null. */
 export function remoteClusterOf(
   name: string,
   site: ClusterContext,
@@ -31,7 +31,7 @@ export function remoteClusterOf(
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
   const given = site.addresses.map(parseMemberAddress)
-  /** The shared one first: a healthy server holds it. */
+  /** Returns the addresses to try. The shared address comes first, because a healthy server holds it. */
   const addresses = (): readonly MemberAddress[] =>
     known.shared === null ? given : [{ ...parseMemberAddress(known.shared), isShared: true }, ...given]
   const client = clientOver(
@@ -54,12 +54,12 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    // Only `muster context` reports an unwritable file.
+    // Saving is best effort here. Only `muster context` reports an unwritable file.
     await changeContexts(path, ({ all }) =>
       all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
     ).catch(() => undefined)
   }
-  /** An isolated member sees no leader: ask the next one. */
+  /** Fetches the status. A member that sees no leader may be isolated, so the next address is tried too. */
   const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
     const all = addresses()
@@ -72,7 +72,7 @@ export function remoteClusterOf(
     await learn(withStatus(known, status, new Date()))
     return status
   }
-  /** If the file has only the old shared address, no later status could tell the new one. */
+  /** Sends a command, and saves a changed shared address at once, because the old address stops working. */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
     if (answer.ok && command.verb === 'config' && command.settings.address !== undefined)
@@ -82,7 +82,7 @@ export function remoteClusterOf(
   return { name, key, client: { ...client, status: asking, order }, learnt: () => known }
 }
 
-/** Not what the user wrote. */
+/** Returns the context fields that muster learns from the cluster, as opposed to those that the user sets. */
 export const learntPart = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
   shared,
   members,
@@ -90,7 +90,7 @@ export const learntPart = ({ shared, members, reached, seen }: ClusterContext): 
   seen,
 })
 
-/** If the machine is in no cluster, the former ones stay. */
+/** Updates a context from a status. The known members are kept if the responding machine is not in a cluster. */
 export function withStatus(
   site: ClusterContext,
   { nodes, cluster }: StatusDocument,
@@ -104,12 +104,12 @@ export function withStatus(
     : { ...withShared(site, cluster.address?.address ?? null), seen, members: Object.fromEntries(list) }
 }
 
-/** @param address null: none, or an old release */
+/** Updates a context's shared address. `address` is null if the cluster has none or is too old to report it. */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
   const isIt = (known: string): boolean => parseMemberAddress(known).host === address
   if (address === null || isIP(address) === 0 || site.addresses.some(isIt)) return { ...site, shared: null }
   if (site.shared !== null && isIt(site.shared)) return site
-  // Members usually share a port.
+  // Assume that all members use the same port.
   const { port } = parseMemberAddress(site.reached ?? address)
   return { ...site, shared: memberAddressText({ host: address, port }) }
 }

@@ -1,3 +1,5 @@
+/** Implements `muster sites`, which summarizes all clusters in the user's contexts. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { countDone, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
@@ -5,6 +7,7 @@ import { ageText, bySeverity } from '../../host/api/status-text.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { redrawing } from '../status/watch.ts'
 import { plain, plainly } from '../terminal/plain.ts'
@@ -19,28 +22,29 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-It asks all clusters at the same time. One that does not answer is listed as silent, with the time when it last did.
-\`muster --cluster NAME status\` shows the details of one.
+All clusters are queried in parallel, and those in the worst state are listed first. An unreachable cluster is shown
+with the time when it last responded. For details, run \`muster --cluster NAME status\`.
 
-With --json {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault"}]}. Worst sites come first.
+JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
+"problems", "seenAt", "fault"}]}.
 
-Exit codes: 0 fine, also if some do not answer, 2 wrong usage, or contexts.yaml has errors.
+Exit codes: 0 success, even if some clusters are unreachable, 2 usage error or invalid contexts.yaml.
 
 Examples:
   muster sites
   muster sites --watch
   muster sites --json | jq -r '.sites[] | select(.state != "formed").name'`
 
-const ASKED_AT_ONCE = 128
+const CONCURRENCY = 128
 const ANSWER_MS = 6_000
 const PAUSE_MS = 5_000
 
 export function addSites(program: Command, context: Context): void {
   withJson(program.command('sites'))
+    .helpGroup(HELP_GROUPS.monitoring)
     .summary('show the state of all your clusters')
     .description('Shows the state of every cluster of `muster context list` in one table.')
-    .option('--watch', 'update it every few seconds, until Ctrl-C')
+    .option('--watch', 'refresh the table every few seconds, until Ctrl-C')
     .addHelpText('after', HELP)
     .action((options: Options) => sites(options, context))
 }
@@ -60,7 +64,7 @@ export interface SiteSummary {
 }
 
 async function sites({ json, watch }: Options, context: Context): Promise<void> {
-  if (watch && json) throw new UsageError('--json prints one document, --watch many', 'leave one of them out')
+  if (watch && json) throw new UsageError('--json cannot be combined with --watch', 'leave one of them out')
   const { io, print, printJson, terminal } = context
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
@@ -73,35 +77,35 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
   } while (watch && !leaving.aborted)
 }
 
-/** Worst first. */
+/** Queries all clusters, and returns their summaries with the worst state first. */
 export async function summarizeSites(path: string, leaving: AbortSignal): Promise<SiteSummary[]> {
   const { all, faulty } = readContexts(path)
   const learnt = new Map<string, ClusterContext>()
   const queue = [...all]
-  /** By file. Most people have one key for all, and its certificate takes milliseconds. */
+  /** Caches keys by file name. Most users have one key for all clusters, and creating its certificate is slow. */
   const keys = new Map<string, OperatorKey>()
   const unknown = { network: null, members: {}, seen: null }
-  const seen = [...faulty].map(([name, { message }]) => silent(name, unknown, message))
+  const seen = [...faulty].map(([name, { message }]) => unreachable(name, unknown, message))
   const work = async (): Promise<void> => {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
       const [name, site] = next
       const signal = AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
       try {
-        // null: written once for all, below.
+        // Pass no path, because the contexts file is written once after all queries.
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
-        const elsewhere = remoteClusterOf(name, site, null, key)
-        seen.push(ofStatus(name, await elsewhere.client.status(signal), elsewhere.learnt()))
-        learnt.set(name, elsewhere.learnt())
+        const remote = remoteClusterOf(name, site, null, key)
+        seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
+        learnt.set(name, remote.learnt())
       } catch (error) {
         const fault = signal.aborted
           ? `no answer within ${ANSWER_MS / 1_000} s`
           : (failureOf(error)?.message ?? String(error))
-        seen.push(silent(name, site, fault))
+        seen.push(unreachable(name, site, fault))
       }
     }
   }
-  await Promise.all(Array.from({ length: ASKED_AT_ONCE }, work))
+  await Promise.all(Array.from({ length: CONCURRENCY }, work))
   if (learnt.size > 0)
     await changeContexts(path, ({ all: now }) => ({
       sites: new Map(
@@ -120,7 +124,7 @@ function severityRank({ answers, state, problem }: SiteSummary): number {
 function ofStatus(name: string, status: StatusDocument, { seen: seenAt }: ClusterContext): SiteSummary {
   const { cluster, nodes, rollout, beside, problems } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
-  // Infos, such as that a file differs from the cluster's settings, need no action.
+  // Ignore problems of severity info, because they need no action.
   const real = problems.filter(({ severity }) => severity !== 'info').toSorted(bySeverity)
   const [worst] = real
   const underWay = [rollout, beside].find((one) => one !== null && !['done', 'aborted'].includes(one.state))
@@ -140,7 +144,7 @@ function ofStatus(name: string, status: StatusDocument, { seen: seenAt }: Cluste
   }
 }
 
-const silent = (
+const unreachable = (
   name: string,
   { network, members, seen }: Pick<ClusterContext, 'network' | 'members' | 'seen'>,
   fault: string,
@@ -172,7 +176,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
   const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
   if (!answers) {
     const seen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
-    return [name, terminal.bad('silent'), `? of ${machines ?? '?'}`, '', seen, short(fault ?? '')]
+    return [name, terminal.bad('unreachable'), `? of ${machines ?? '?'}`, '', seen, short(fault ?? '')]
   }
   const tone = state === 'formed' ? terminal.good : state === 'degraded' ? terminal.bad : terminal.warn
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
@@ -189,7 +193,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
   ]
 }
 
-/** Problems get one line each: `muster status` has the whole text. */
+/** The maximum length of a problem in the table. `muster status` shows the full text. */
 const SHOWN = 72
 const short = (text: string): string => {
   const line = plain(text)

@@ -10,6 +10,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { nearest } from '../framework/nearest.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plainly } from '../terminal/plain.ts'
@@ -42,6 +43,7 @@ Examples:
 
 export function addStatus(program: Command, context: Context): void {
   withSocket(withJson(program.command('status')))
+    .helpGroup(HELP_GROUPS.monitoring)
     .summary('show the state of the cluster and its problems')
     .description('Shows the state of the cluster and of this node, with any problems and how to fix them.')
     .option('--watch', 'print every change, until Ctrl-C')

@@ -1,4 +1,4 @@
-/** Questions before what cannot be undone. */
+/** Prompts for confirmation before irreversible operations. */
 import { Readable } from 'node:stream'
 import { CliError, UsageError } from '../framework/errors.ts'
 import type { Io } from './io.ts'
@@ -7,7 +7,7 @@ import { readLine } from './stdin.ts'
 
 export function requireTerminalOrYes({ stdin }: Io): void {
   if (stdin.isTTY === true) return
-  throw new UsageError('this needs confirmation, and there is no terminal to ask at', 'add --yes')
+  throw new UsageError('this needs confirmation, and there is no terminal', 'add --yes')
 }
 
 export async function confirm(question: string, io: Io): Promise<void> {
@@ -20,7 +20,7 @@ export const isYes = (answer: string): boolean => /^y(es)?$/i.test(answer)
 export const declined = (): CliError =>
   new CliError('MUSTER_E_DECLINED', 'nothing was changed', 'answer y, or add --yes')
 
-/** For a question that another follows. `ask` closes the input, as leaving a stream's own iterator does. */
+/** Prompts like `ask`, but keeps stdin open for a further prompt. */
 export function askFirst(question: string, io: Io): Promise<string> {
   const { stdin } = io
   return ask(question, {

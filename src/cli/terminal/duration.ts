@@ -1,7 +1,9 @@
+/** Parses durations in command-line options. */
+
 import { durationMs } from '../../core/base/duration.ts'
 import { UsageError } from '../framework/errors.ts'
 
-/** A week: more is a typing error. */
+/** The longest accepted duration. Anything over a week is probably a typo. */
 const DURATION_MAX_MS = 7 * 24 * 3_600_000
 
 export function parseDuration(text: string): number {

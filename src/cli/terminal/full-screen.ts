@@ -1,5 +1,5 @@
 /**
- * The whole terminal, and single keys, for `muster top`. Restored however the process ends, except by
+ * Provides full-screen drawing and key input for `muster top`. The terminal is restored on every kind of exit except
  * SIGKILL.
  */
 import { emitKeypressEvents, type Key } from 'node:readline'
@@ -11,21 +11,21 @@ export interface FullScreen {
 }
 
 export interface KeyListener {
-  /** `up`, `return`, `ctrl-c`, or a character. */
+  /** Called with a key name such as `up`, `return` or `ctrl-c`, or with the typed character. */
   pressed(key: string): void
-  /** Resized or overwritten. */
+  /** Called when the screen needs redrawing, after a resize or a suspension. */
   changed(): void
 }
 
-/** Alternate screen, no cursor. */
+/** The escape sequence that switches to the alternate screen and hides the cursor. */
 const OPEN = '\x1b[?1049h\x1b[?25l'
 const CLOSE = '\x1b[?25h\x1b[?1049l'
-/** By then a shell has stopped the job. */
+/** How long to wait for SIGTSTP to suspend the process before resuming anyway. */
 const STOPPED_MS = 100
-/** These cause no `exit` event. */
+/** Signals that terminate the process without an `exit` event, and so need their own cleanup handler. */
 const ENDING = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 
-/** @param isDumb the cursor cannot move: print each drawing below the last */
+/** Takes over the terminal. A dumb terminal cannot move its cursor, so each frame is printed below the last. */
 export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolean): FullScreen {
   const { stdin, stdout } = process
   let isOpen = false
@@ -56,7 +56,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   }
   const suspend = (): void => {
     restore()
-    // To the whole process group, as terminals do: sudo or npm may be between the shell and this process.
+    // Signal the whole process group as a terminal would, because sudo or npm may be the parent process.
     process.kill(0, 'SIGTSTP')
     // With `ssh -t HOST muster top` there is no shell that could continue the job, and the signal does nothing.
     setTimeout(resume, STOPPED_MS)
@@ -82,7 +82,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   stdin.resume()
   return {
     draw(lines) {
-      // Late drawings must not overwrite the shell.
+      // A frame that arrives after closing must not overwrite the shell's screen.
       if (isOpen) stdout.write(isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
     },
     close() {
@@ -100,7 +100,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
 
 function nameOf(text: string | undefined, { name, ctrl, meta }: Key): string | null {
   if (ctrl) return name === undefined ? null : `ctrl-${name}`
-  // `G` and `g` are different keys.
+  // Prefer the typed character to the key name, so that `G` and `g` differ.
   if (text !== undefined && !meta && /^[^\p{Cc}\p{Cf}]$/u.test(text)) return text
   return name === 'enter' ? 'return' : (name ?? null)
 }

@@ -1,4 +1,4 @@
-/** Input, output, signals and time of the process, which tests replace. */
+/** Abstracts the process's streams, signals and clock, so that tests can replace them. */
 import type { ConfigInputs } from '../../config.ts'
 import { EXIT } from '../framework/errors.ts'
 import type { FullScreen, KeyListener } from './full-screen.ts'
@@ -22,31 +22,31 @@ export interface Io {
   readonly now: () => Date
   readonly timeout: (ms: number) => AbortSignal
   /**
-   * Aborted by Ctrl-C, or when stdout is closed: time to clean up. Ctrl-C again, a second or more later, ends
-   * the process.
+   * Returns a signal that is aborted by Ctrl-C or when stdout closes. A second Ctrl-C at least a second later
+   * terminates the process.
    */
   readonly leaving: () => AbortSignal
-  /** SIGINT, SIGTERM and SIGHUP no longer end the process. @returns stops this */
-  readonly onSignal: (heard: (name: NodeJS.Signals) => void) => () => void
+  /** Handles SIGINT, SIGTERM and SIGHUP instead of exiting. Returns a function that removes the handler. */
+  readonly onSignal: (listener: (name: NodeJS.Signals) => void) => () => void
   readonly openFullScreen: (listener: KeyListener, isDumb: boolean) => Promise<FullScreen>
   readonly runDaemon: (inputs: ConfigInputs, version: string) => Promise<number>
-  /** @param text the event @returns JSON */
+  /** Handles a kairos-agent event whose payload is `text`, and returns the JSON response. */
   readonly answerKairos: (event: string, text: string, version: string) => Promise<string>
 }
 
-/** npx and shells repeat the Ctrl-C that the terminal sent here already. */
+/** Repeated signals within this time are ignored, because npx and shells forward the terminal's Ctrl-C again. */
 const ECHO_MS = 1_000
 
-/** Loads the daemon only when needed: other verbs start without libp2p. */
+/** Returns the real process I/O. The daemon is imported lazily, so other commands start without libp2p. */
 export function processIo(): Io {
   const closed = new AbortController()
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    // `muster … | head` closes stdout early: fine.
+    // A closed pipe, as in `muster … | head`, is not an error.
     if (error.code === 'EPIPE') return closed.abort()
     process.stderr.write(`muster: cannot write the result: ${error.message}\n`)
     process.exit(EXIT.failed)
   })
-  // A closed stderr must not stop the verb.
+  // A closed stderr must not stop the command.
   process.stderr.on('error', () => undefined)
   return {
     stdin: process.stdin,
@@ -69,12 +69,12 @@ export function processIo(): Io {
       })
       return AbortSignal.any([closed.signal, asked.signal])
     },
-    onSignal(heard) {
-      // Not `once`: without a listener, execa would end the process with the signal.
+    onSignal(listener) {
+      // Keep the listener after the first signal. Without a listener, execa would terminate the process.
       const names = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-      for (const name of names) process.on(name, heard)
+      for (const name of names) process.on(name, listener)
       return () => {
-        for (const name of names) process.off(name, heard)
+        for (const name of names) process.off(name, listener)
       }
     },
     async openFullScreen(listener, isDumb) {

@@ -1,6 +1,6 @@
 /**
- * Makes text safe for a terminal: other machines' names and messages may have escape sequences, and errors
- * quote command lines with tokens.
+ * Sanitizes text for a terminal. Names and messages from other machines may contain escape sequences, and errors may
+ * quote tokens.
  */
 import { stripVTControlCharacters } from 'node:util'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
@@ -11,7 +11,7 @@ export function plain(text: string): string {
 
 export const plainly = <T>(value: T): T => mapTexts(value, plain)
 
-/** Also escapes control characters beyond ASCII. @param indent 0: one line */
+/** Formats JSON with non-ASCII control characters escaped too. An indent of 0 produces a single line. */
 export function jsonText(value: unknown, indent = 2): string {
   const escaped = (character: string): string =>
     character

@@ -1,6 +1,6 @@
 /**
- * Yes-or-no questions that come while a verb goes on printing. One at a time stands in the last line, with what has
- * been typed, and the output scrolls above it.
+ * Shows yes/no prompts while a command keeps printing. The current prompt stays on the last line, and the output
+ * scrolls above it.
  */
 import { readFileSync } from 'node:fs'
 import { createInterface, type Interface } from 'node:readline'
@@ -22,15 +22,15 @@ interface Shown {
 interface Keyboard {
   readonly input: NodeJS.ReadableStream
   readonly output: NodeJS.WritableStream
-  /** It cannot move its cursor. */
+  /** True if the terminal cannot move its cursor. */
   readonly isDumb: boolean
-  /** Ctrl-C, which is no signal while a question is open. */
+  /** Handles Ctrl-C, which does not raise SIGINT while a prompt has the terminal in raw mode. */
   interrupt(): void
-  /** In milliseconds. */
+  /** Returns a monotonic time in milliseconds. */
   now(): number
 }
 
-/** Nobody has read a question so soon: the keys were typed ahead, or meant for the one that stood here before. */
+/** Answers within this time are rejected, because they were typed ahead or meant for the previous prompt. */
 const UNREAD_MS = 1_000
 
 export class QuestionLine {
@@ -42,7 +42,7 @@ export class QuestionLine {
     this.#keyboard = keyboard
   }
 
-  /** @returns null if no person could answer */
+  /** Returns null if there is no terminal, or if the process runs in the background. */
   static of({ stdin, stderr, env }: Io): QuestionLine | null {
     if (!(stdin instanceof ReadStream && stderr instanceof WriteStream) || isInBackground()) return null
     return new QuestionLine({
@@ -54,7 +54,7 @@ export class QuestionLine {
     })
   }
 
-  /** @param question safe for a terminal */
+  /** Queues a prompt. The caller must sanitize `question` for the terminal. */
   ask(question: string, withdrawn: AbortSignal, answer: (isYes: boolean) => void): void {
     const waiting = { prompt: `${question} [y/N] `, answer }
     this.#queue.add(waiting)
@@ -67,7 +67,7 @@ export class QuestionLine {
     if (this.#shown === null) this.#showNext()
   }
 
-  /** @param print writes whole lines */
+  /** Prints above the current prompt. `print` must write complete lines. */
   above(print: () => void): void {
     this.#erase()
     print()
@@ -75,7 +75,7 @@ export class QuestionLine {
       this.#keyboard.output.write(this.#shown.waiting.prompt + this.#shown.editor.line)
   }
 
-  /** Leaves all questions unanswered, and gives the terminal back. */
+  /** Discards all pending prompts and restores the terminal. */
   close(): void {
     this.#queue.clear()
     this.#erase()
@@ -88,7 +88,7 @@ export class QuestionLine {
     this.#keyboard.output.write(this.#keyboard.isDumb ? '\n' : `${rows > 0 ? `\x1b[${rows}A` : ''}\r\x1b[J`)
   }
 
-  /** Each question has an editor of its own, so half an answer is never carried over. */
+  /** Shows the next prompt in a new readline interface, so that a partly typed answer does not carry over. */
   #showNext(): void {
     const before = this.#shown
     this.#shown = null
@@ -101,7 +101,7 @@ export class QuestionLine {
     this.#shown = shown
     editor.on('SIGINT', interrupt)
     editor.on('line', (line) => this.#take(shown, line.trim()))
-    // Ctrl-D.
+    // Ctrl-D closes the interface, and counts as "no".
     editor.on('close', () => {
       if (this.#shown !== shown) return
       output.write('\n')
@@ -129,7 +129,7 @@ export class QuestionLine {
   }
 }
 
-/** A job that was started with & is stopped when it reads from the terminal (proc(5): pgrp and tpgid). */
+/** Detects a background job, which reading the terminal would suspend. See pgrp and tpgid in proc(5). */
 function isInBackground(): boolean {
   const [, , group, , , foreground] = readFileSync('/proc/self/stat', 'utf8')
     .replace(/^.*\) /s, '')

@@ -2,7 +2,7 @@
 
 const UNITS = ['kB', 'MB', 'GB', 'TB'] as const
 
-/** 940 B, 2.1 MB, 34 MB. */
+/** Formats a size, such as 940 B, 2.1 MB or 34 MB. */
 export function sizeText(bytes: number): string {
   let size = bytes
   let unit = 'B'

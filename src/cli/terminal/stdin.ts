@@ -1,3 +1,5 @@
+/** Reads standard input, with a size limit. */
+
 import { UsageError } from '../framework/errors.ts'
 import type { Input } from './io.ts'
 
@@ -13,7 +15,7 @@ export async function readAll(input: Input): Promise<string> {
   return text
 }
 
-/** Reads no further, so nobody need press Ctrl-D. Empty if no line is wanted. */
+/** Returns the first matching line without waiting for EOF, or an empty string if no line matches. */
 export async function readLine(input: Input, isWanted = (_line: string): boolean => true): Promise<string> {
   const decoder = new TextDecoder()
   let text = ''

@@ -1,6 +1,8 @@
+/** Formats text tables. */
+
 import { widthOf } from './terminal.ts'
 
-/** Without empty columns. */
+/** Aligns the cells in columns, and omits columns that are empty in every row. */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
   const isUsed = (column: number): boolean => rows.some((row) => (row[column] ?? '') !== '')
   const columns = [...header.keys()].filter(isUsed)

@@ -1,3 +1,5 @@
+/** Provides colours, wrapping and truncation for terminal output. */
+
 import { stripVTControlCharacters, styleText } from 'node:util'
 import type { Io, Output } from './io.ts'
 
@@ -10,13 +12,13 @@ export interface Terminal {
   readonly warn: Style
   readonly bad: Style
   readonly chosen: Style
-  /** Infinite for scripts, which get unwrapped lines. */
+  /** The width in columns. It is infinite if the output is not a terminal, so that scripts get unwrapped lines. */
   readonly width: number
 }
 
 const NARROWEST = 40
 
-/** No colours with NO_COLOR (no-color.org). */
+/** Detects the width and colour support of an output. NO_COLOR disables colours (no-color.org). */
 export function terminalOf(output: Output, env: Io['env']): Terminal {
   const isTerminal = output.isTTY === true
   const coloured = isTerminal && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb'
@@ -40,7 +42,7 @@ export function terminalOf(output: Output, env: Io['env']): Terminal {
 
 export const widthOf = (text: string): number => [...stripVTControlCharacters(text)].length
 
-/** Keeps colour codes, so that colours end. */
+/** Truncates text to a width. All colour codes are kept, so that colours are still reset. */
 export function truncated(text: string, width: number): string {
   if (widthOf(text) <= width) return text
   let room = Math.max(0, width - 1)
@@ -55,7 +57,7 @@ export function truncated(text: string, width: number): string {
 
 const COLOUR = /(\p{Cc}\[[\d;]*m)/u
 
-/** Indents the following lines by the head's width. */
+/** Wraps `text` after the prefix `head`, and indents continuation lines by the width of the prefix. */
 export function wrapped(head: string, text: string, width: number): string[] {
   const indent = ' '.repeat(widthOf(head))
   const lines: string[] = []
@@ -77,5 +79,5 @@ export function wrapped(head: string, text: string, width: number): string[] {
 export const reflowed = (text: string, width: number): string =>
   text.replace(/^\S.*(?:\n\S.*)*/gm, (lines) => wrapped('', lines.replaceAll('\n', ' '), width).join('\n'))
 
-/** What fits on a machine's own screen. */
+/** The line width that fits on a machine's console. */
 export const SCREEN_COLUMNS = 79

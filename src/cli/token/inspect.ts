@@ -1,3 +1,5 @@
+/** Implements `muster token inspect`. */
+
 import type { Command } from 'commander'
 import { TOKEN_VERSION, type Token } from '../../core/base/token.ts'
 import {
@@ -15,9 +17,9 @@ interface Options extends ConfigOption, JsonOption {
 }
 
 const HELP = `
-Without TOKEN and --file it shows the token of this machine's configuration. It never shows the secret.
+Without TOKEN or --file, the command inspects the token in this machine's configuration. The secret is never shown.
 
-Exit codes: 0 it is a token, 2 it is not, or wrong usage or configuration.
+Exit codes: 0 valid token, 2 invalid token, usage error or configuration error.
 
 Examples:
   muster token inspect
@@ -27,10 +29,10 @@ Examples:
 export function addTokenInspect(token: Command, context: Context): void {
   withConfig(withJson(token.command('inspect')))
     .summary('show what a token contains')
-    .description('Shows expect, network, pin and version of a token.')
+    .description('Shows a token’s network name, expected number of machines, pinned cluster and version.')
     .argument(
       '[token]',
-      'the token, or - for the standard input (others can see arguments: prefer - or --file)',
+      'the token, or - for stdin (prefer - or --file, because other users can see arguments)',
     )
     .option('--file <file>', 'file with the token; - is the standard input')
     .addHelpText('after', HELP)
@@ -44,7 +46,7 @@ async function inspect(text: string | undefined, options: Options, context: Cont
     [
       `network  ${network}`,
       `expect   ${expect ?? 'missing: the configuration must have it'}`,
-      `pin      ${pin ?? 'none: it may found a cluster, and joins any cluster of its network'}`,
+      `pin      ${pin ?? 'none: it may form a cluster, and joins any cluster of its network'}`,
       `version  ${version}`,
     ].join('\n'),
   )

@@ -1,3 +1,5 @@
+/** Implements `muster token new`. */
+
 import { randomBytes } from 'node:crypto'
 import type { Command } from 'commander'
 import { encodeToken, makeToken } from '../../core/base/token.ts'
@@ -12,10 +14,10 @@ interface Options extends JsonOption {
 const SECRET_BYTES = 32
 
 const HELP = `
-The token is the only line on stdout. Whoever has it can join the network: keep it in files that only root can read, and out
-of command lines, which others on the machine can see.
+The token is the only line on stdout. Anyone who has it can join the network. Store it in files that only root can read,
+and do not pass it on a command line, where other users can see it.
 
-Exit codes: 0 the token was printed, 2 wrong usage.
+Exit codes: 0 the token was printed, 2 usage error.
 
 Examples:
   muster token new --expect 3 --network shop-12
@@ -23,8 +25,8 @@ Examples:
 
 export function addTokenNew(token: Command, context: Context): void {
   withJson(token.command('new'))
-    .summary('make the token of a new network')
-    .description('Makes the token of a new network and prints it.')
+    .summary('generate the token for a new network')
+    .description('Generates and prints the token for a new network.')
     .requiredOption('--expect <number>', 'how many machines form the cluster, 1 to 512')
     .requiredOption('--network <name>', 'name of the network, a DNS label such as shop-12')
     .addHelpText('after', HELP)
@@ -35,7 +37,7 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   if (!/^[0-9]{1,6}$/.test(expect)) {
     throw new UsageError(
       `--expect ${JSON.stringify(expect)} is not a number`,
-      'give the number of machines on the first day',
+      'give the number of machines that initially form the cluster',
     )
   }
   const machines = Number(expect)
@@ -45,7 +47,7 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   else context.print(text)
   if (machines === 2)
     context.remark(
-      'Two machines do not outlive a failure: the cluster stops if a server fails. That takes three, of which one may be small and run no apps.',
+      'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
     )
   context.remark('This is a secret: whoever has it can join. Put it into the configuration of every machine.')
   context.remark(

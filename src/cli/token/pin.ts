@@ -1,3 +1,5 @@
+/** Implements `muster token pin`, which binds a token to an existing cluster. */
+
 import type { Command } from 'commander'
 import { encodeToken, parseToken, pinToken, type Token } from '../../core/base/token.ts'
 import {
@@ -19,11 +21,12 @@ interface Options extends ConfigOption, JsonOption, SocketOption {
 }
 
 const HELP = `
-Without --token-file it uses the network's current token, of the last rotation or of this machine's configuration. A pin only
-guides honest machines: whoever has the token has the secret.
+Without --token-file, the command uses the network's current token, from the last rotation or from this machine's
+configuration. Pinning prevents mistakes but is not a security boundary, because a pinned token still contains the
+secret.
 
-Exit codes: 0 the token was printed, 1 there is no cluster yet, or the token is pinned to another,
-2 wrong usage or configuration, 3 no daemon answers and no --genesis was given.
+Exit codes: 0 the token was printed, 1 there is no cluster yet, or the token is pinned to another cluster,
+2 usage or configuration error, 3 daemon unreachable and no --genesis was given.
 
 Examples:
   muster token pin
@@ -33,7 +36,7 @@ export function addTokenPin(token: Command, context: Context): void {
   withSocket(withConfig(withJson(token.command('pin'))))
     .summary('print the token for machines that join later')
     .description(
-      'Prints a token that only joins this cluster, and never founds another. Hand it out once the cluster has formed.',
+      'Prints a token that can only join this cluster, and never forms a new one. Use it for machines that you add after the cluster has formed.',
     )
     .option('--token-file <file>', 'file with the token; - is the standard input')
     .option('--genesis <id>', "the cluster's ID (default: that of the daemon's cluster)")
@@ -61,7 +64,7 @@ async function pin(options: Options, context: Context): Promise<void> {
   context.remark(`This is a secret. It joins only cluster ${genesis.slice(0, 12)} of ${token.network}.`)
 }
 
-/** After a rotation only the daemon has the current token. */
+/** Returns the current token. After a rotation, only the daemon has it. */
 async function currentToken(options: Options, context: Context): Promise<Token> {
   if (options.genesis === undefined) {
     const { generation, token } = await context.connect(options).networkToken()

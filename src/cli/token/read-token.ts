@@ -1,3 +1,5 @@
+/** Reads a network token from an argument, a file, stdin or the configuration. */
+
 import { readToken, readTokenFile } from '../../config/cluster/network-token.ts'
 import { ConfigError, type ConfigIssue, type ConfigLocation, NOWHERE } from '../../config/config-error.ts'
 import { withoutComments } from '../../config/reading/pasted-text.ts'
@@ -11,22 +13,22 @@ export function tokenOfArgument(text: string, context: Context): Token {
   return tokenOf(text, { ...NOWHERE, key: 'argument' }, context)
 }
 
-/** @param file `-` is the standard input */
+/** Reads a token from a file, or from stdin if `file` is `-`. */
 export async function tokenOfFile(file: string, context: Context): Promise<Token> {
   if (file === '-') {
     const { stdin } = context.io
-    // People type one line; a pipe may have several.
+    // Read a single line from a terminal, but all input from a pipe.
     const text =
       stdin.isTTY === true
         ? await readLine(stdin, (line) => withoutComments(line) !== '')
         : await readAll(stdin)
     return tokenOf(withoutComments(text), { ...NOWHERE, key: 'standard input' }, context)
   }
-  const faults: ConfigIssue[] = []
+  const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const found = readTokenFile(file, NOWHERE, faults, warnings)
+  const found = readTokenFile(file, NOWHERE, issues, warnings)
   warn(warnings, context)
-  if (found === null) throw new ConfigError(faults)
+  if (found === null) throw new ConfigError(issues)
   return tokenOf(found.text, found.place, context)
 }
 
@@ -35,11 +37,11 @@ export function configuredToken(files: readonly string[], { io }: Context): Toke
 }
 
 function tokenOf(text: string, place: ConfigLocation, context: Context): Token {
-  const faults: ConfigIssue[] = []
+  const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const read = readToken({ text, place, isKairos: false }, null, faults, warnings)
+  const read = readToken({ text, place, isKairos: false }, null, issues, warnings)
   warn(warnings, context)
-  if (read === null) throw new ConfigError(faults)
+  if (read === null) throw new ConfigError(issues)
   return read.token
 }
 

@@ -1,3 +1,5 @@
+/** Implements `muster token rotate`. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -21,11 +23,11 @@ const QUESTION =
   'The network and k3s get new tokens. k3s restarts on one server after another, then on agents (k0s does not restart). Members keep working, also those that are off now. Machines that join later need the new token.'
 
 const HELP = `
-The new token is the last line on stdout; \`muster token pin\` prints it again. Write it into the configuration of every
-machine. Members keep working with the old one, but need the new one if they lose their state. Older backups need the old
-token: \`muster snapshot restore --token-file FILE\`.
+The new token is the last line on stdout, and \`muster token pin\` prints it again. Add it to the configuration of every
+machine. Members keep working with the old token, but need the new token if they lose their state. Keep the old token to
+restore older backups with \`muster snapshot restore --token-file FILE\`.
 
-If a machine was revoked, newcomers still need \`muster node approve\`. To let them join by the token alone again, run
+If you have revoked a machine, new machines still need \`muster node approve\`. To admit them automatically again, run
 \`muster config set admission open\` after the rotation.
 ${COMMAND_HELP}
 
@@ -35,9 +37,11 @@ Examples:
 
 export function addTokenRotate(token: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(token.command('rotate')))
-    .summary('give the network and k3s new tokens')
-    .description('Makes the old tokens useless to everybody outside of the cluster.')
-    .option('--accept-downtime', 'even if too few servers are left, and the API is down while one restarts')
+    .summary('replace the network token and the k3s tokens')
+    .description(
+      'Replaces the network token and the k3s tokens, so that the old tokens can no longer be used to join.',
+    )
+    .option('--accept-downtime', 'continue even if restarting a server makes the API unavailable')
     .addHelpText('after', HELP)
     .action((options: Options) => rotate(options, context))
 }
@@ -63,7 +67,7 @@ async function rotate(options: Options, context: Context): Promise<void> {
 }
 
 const PAUSE_MS = 200
-/** Far more than the new token needs to arrive here. Agents ask a server for it. */
+/** How long to wait for the new token to reach this node. An agent has to fetch it from a server. */
 const WAIT_MS = 20_000
 
 async function tokenAfter(generation: number, client: DaemonClient): Promise<string> {

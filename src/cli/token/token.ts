@@ -1,5 +1,8 @@
+/** Registers `muster token` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../framework/context.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addTokenInspect } from './inspect.ts'
 import { addTokenNew } from './new.ts'
 import { addTokenPin } from './pin.ts'
@@ -8,11 +11,11 @@ import { addTokenRotate } from './rotate.ts'
 export function addToken(program: Command, context: Context): Command {
   const token = program
     .command('token')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('make, inspect, pin and rotate network tokens')
-    .description('The network token: the secret line that all machines of a network share.')
+    .helpGroup(HELP_GROUPS.setup)
+    .summary('generate, inspect, pin and rotate network tokens')
+    .description('Manages the network token, which is the secret that all machines of a network share.')
   addTokenNew(token, context)
   addTokenInspect(token, context)
   addTokenPin(token, context)

@@ -1,17 +1,17 @@
-/** What `muster top` shows, and how keys change it. */
+/** Defines the UI state of `muster top`, and how key presses change it. */
 import type { StatusNode } from '../../core/status/status.ts'
 
-/** All but `cluster` show one thing, and scroll. */
+/** `cluster` is the overview. The other views are scrollable detail pages. */
 export type TopView = 'cluster' | 'machine' | 'log' | 'problems' | 'history' | 'help'
 
 export interface TopState {
   readonly view: TopView
-  /** Null: the first. */
+  /** The ID of the selected machine, or null to select the first machine. */
   readonly machine: string | null
-  /** Lists only machines whose line has this. */
+  /** Only machines whose row contains this text are listed. */
   readonly filter: string
   readonly isTyping: boolean
-  /** From the beginning; in a log from its end. */
+  /** The scroll offset in lines from the top, or from the bottom in the log view. */
   readonly scroll: number
 }
 
@@ -29,16 +29,16 @@ export interface ScrollRange {
   readonly beyond: number
 }
 
-/** `up`, `return`, or a character. */
+/** A key name such as `up` or `return`, or a typed character. */
 export type KeyName = string
 
 export const KEY_HELP: readonly (readonly [keys: string, does: string])[] = [
-  ['↑ ↓, j k, PgUp PgDn, g G', 'choose a machine, or scroll'],
-  ['Enter', 'everything about the chosen machine'],
-  ['l', 'its log, as it is written'],
-  ['p', 'all problems with what to do, and everything in progress'],
-  ['h', 'the history'],
-  ['/', 'list only machines whose line contains a word, such as agent; Esc lists all'],
+  ['↑ ↓, j k, PgUp PgDn, g G', 'select a machine, or scroll'],
+  ['Enter', 'show details of the selected machine'],
+  ['l', 'follow the log of the selected machine'],
+  ['p', 'show all problems and running operations'],
+  ['h', 'show the history'],
+  ['/', 'filter the machines by text, such as agent; Esc clears the filter'],
   ['Esc, ←', 'back'],
   ['?, F1', 'this help'],
   ['q, F10, Ctrl-C', 'quit'],
@@ -72,7 +72,7 @@ const BACK: readonly KeyName[] = ['escape', 'left', 'backspace']
 const END: readonly KeyName[] = ['ctrl-c', 'f10', 'q']
 const FILTER_MAX = 64
 
-/** @returns null to quit */
+/** Returns the state after a key press, or null to quit. */
 export function stateAfterKey(state: TopState, key: KeyName, around: ScrollRange): TopState | null {
   if (key === 'ctrl-c') return null
   if (state.isTyping) return typed(state, key)
@@ -82,11 +82,11 @@ export function stateAfterKey(state: TopState, key: KeyName, around: ScrollRange
   if (state.view === 'cluster' && key === '/') return { ...state, isTyping: true }
   if (BACK.includes(key)) return back(state)
   const view = VIEWS[key]
-  // The same key hides a view.
+  // Pressing the key of the current view returns to the overview.
   if (view === undefined) return state
   const next = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
   if (state.view !== 'cluster') return next
-  // Stays chosen when the list changes.
+  // Remember the machine by ID, so that it stays selected when the list changes.
   const machine = chosenOf(state, around.listed)?.id
   if (machine !== undefined) return { ...next, machine }
   return view === 'machine' || view === 'log' ? state : next
@@ -116,7 +116,7 @@ function moved(state: TopState, by: number, { listed, beyond }: ScrollRange): To
 
 const within = (value: number, last: number): number => Math.max(0, Math.min(last, value))
 
-/** The first if it is no longer listed. */
+/** Returns the selected machine, or the first machine if the selection is no longer listed. */
 export const chosenOf = (
   { machine }: Pick<TopState, 'machine'>,
   listed: readonly StatusNode[],

@@ -1,4 +1,4 @@
-/** Renders `muster top`, from data, choices and the screen's size to lines. */
+/** Renders the screen of `muster top` from the cluster data, the UI state and the terminal size. */
 
 import { percent } from '../../core/status/health.ts'
 import {
@@ -46,7 +46,7 @@ export function scrollRange(seen: TopData, state: TopState, room: ScreenSize): S
 }
 
 function footer({ silence }: TopData, state: TopState, terminal: Terminal): string {
-  if (state.isTyping) return `/${state.filter}_  ${terminal.faint('Enter keeps it, Esc lists all')}`
+  if (state.isTyping) return `/${state.filter}_  ${terminal.faint('Enter applies the filter, Esc clears it')}`
   if (silence !== null) return terminal.bad(silence)
   const keys = {
     cluster: 'q quit  ↑↓ choose  Enter details  l log  p problems  h history  / filter  ? help',
@@ -57,12 +57,12 @@ function footer({ silence }: TopData, state: TopState, terminal: Terminal): stri
   )
 }
 
-/** Rows of the history with its title: at most, and at least if the machines could fill the screen. */
+/** The maximum and minimum height of the history section, including its title. */
 const HISTORY_ROWS = 6
 const HISTORY_ROWS_LEAST = 3
-/** Rows that machines get first, with their header. */
+/** The rows that are reserved for the machine table, including its header. */
 const MACHINE_ROWS_LEAST = 5
-/** On smaller screens there is only one line above the machines. */
+/** A terminal with fewer rows shows only a summary line and the machine table. */
 const ROWS_LEAST = 14
 const ALL = 'p shows all'
 
@@ -245,7 +245,7 @@ function longLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
 
 function machineDetails(seen: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
   const node = chosenOf(state, seen.status.nodes)
-  if (node === undefined) return ['no machine is in sight']
+  if (node === undefined) return ['no machines discovered']
   const { status, history } = seen
   const counted = seen.traffic.find(({ id }) => id === node.id)
   const member = status.distribution.members.find(({ name }) => name === node.name)
@@ -257,8 +257,8 @@ function machineDetails(seen: TopData, state: TopState, now: Date, terminal: Ter
     ['seen', seenWords(node, terminal)],
     ['path', pathText(node)],
     ['address', node.address],
-    ['from it', counted === undefined ? null : sizeText(counted.receivedBytes)],
-    ['to it', counted === undefined ? null : sizeText(counted.sentBytes)],
+    ['received', counted === undefined ? null : sizeText(counted.receivedBytes)],
+    ['sent', counted === undefined ? null : sizeText(counted.sentBytes)],
     ['handshake', handshakeText(counted?.handshakeS ?? null, now)],
     ...usageOf(seen, node.id),
     ['system', system.filter((word) => word !== null).join(', ')],

@@ -1,11 +1,11 @@
-/** What `muster top` shows, sanitized. */
+/** Defines the sanitized data that `muster top` displays. */
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { StatusExtras } from '../status/status-text.ts'
 
 export type TrafficCounters = Awaited<ReturnType<DaemonClient['traffic']>>
 
-/** Bytes a second. */
+/** Traffic rates in bytes per second. */
 export interface TrafficRate {
   readonly received: number
   readonly sent: number
@@ -13,7 +13,7 @@ export interface TrafficRate {
 
 export interface TopData extends StatusExtras {
   readonly status: StatusDocument
-  /** Why the data is old: the daemon does not answer. */
+  /** The connection error while the daemon is unreachable and the data is stale, and otherwise null. */
   readonly silence: string | null
   readonly history: readonly HistoryEntry[]
   readonly traffic: TrafficCounters
@@ -21,7 +21,7 @@ export interface TopData extends StatusExtras {
   readonly log: readonly string[]
 }
 
-/** None for a machine whose counters were reset. */
+/** Computes traffic rates from two samples. Machines whose counters were reset are left out. */
 export function ratesOf(
   before: TrafficCounters,
   now: TrafficCounters,

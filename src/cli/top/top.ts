@@ -1,3 +1,5 @@
+/** Implements `muster top`: polls the daemon, handles keys and redraws the screen. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
@@ -6,6 +8,7 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
+import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { logText } from '../logs.ts'
 import { statusOrAway } from '../status/daemon-away.ts'
 import { withoutAges } from '../status/watch.ts'
@@ -20,19 +23,20 @@ const LOG_MAX = 2_000
 const LOG_FIRST = 200
 
 const HELP = `
-It changes nothing. Traffic is what WireGuard counts between the machine that answers and each other one. For a log, use
-\`muster status --watch\`.
+This view is read-only. The traffic columns show the WireGuard traffic between the machine you are connected to and each
+other machine. For output that you can save to a file, use \`muster status --watch\`.
 
 Keys:
 ${KEY_HELP.map(([keys, does]) => `  ${keys.padEnd(28)}${does}`).join('\n')}
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addTop(program: Command, context: Context): void {
   withSocket(program.command('top'))
-    .summary('watch the cluster live: machines, datastore, rollout, problems')
+    .helpGroup(HELP_GROUPS.monitoring)
+    .summary('show a live view of the cluster in the terminal')
     .description(
-      'Shows the cluster live: machines with their traffic, datastore, rollout, problems, history.',
+      'Shows a live view of the machines, their traffic, the datastore, rollouts, problems and history.',
     )
     .addHelpText('after', HELP)
     .action((options: SocketOption) => top(options, context))
@@ -54,7 +58,7 @@ class Top {
   readonly #isDumb: boolean
   #seen: TopData
   #state: TopState = INITIAL_STATE
-  /** The plan's index then. */
+  /** The plan index at which the history was last fetched. */
   #historyOf: number | null = null
   #followed: { readonly id: string; readonly end: AbortController } | null = null
   #draw: (lines: readonly string[]) => void = () => undefined
@@ -103,7 +107,7 @@ class Top {
 
   #room(): ScreenSize {
     const { stdout, env, now } = this.#io
-    // 0: unknown to the terminal.
+    // A terminal that does not know its size reports 0 rows.
     return { rows: stdout.rows || 24, terminal: terminalOf(stdout, env), now: now() }
   }
 
@@ -136,7 +140,7 @@ class Top {
         }
         last = counted
       }
-      // A dumb terminal prints each drawing below the last one: only for changes.
+      // A dumb terminal prints each frame below the last, so redraw only after a change.
       const { status: latest, silence, log } = this.#seen
       const news = this.#isDumb ? JSON.stringify([withoutAges(latest), silence, log.at(-1)]) : null
       if (news !== drawnFor) this.#show()
@@ -152,7 +156,7 @@ class Top {
     return { atMs, traffic, rates }
   }
 
-  /** It is long, so it is only fetched when the plan has changed. */
+  /** Returns the history, which is large and therefore only fetched when the plan has changed. */
   async #historyFor({ cluster }: StatusDocument, leaving: AbortSignal): Promise<readonly HistoryEntry[]> {
     if (this.#historyOf === cluster.planIndex) return this.#seen.history
     const history = await this.#orElse(() => this.#client.history(leaving), null)
@@ -161,7 +165,7 @@ class Top {
     return plainly(history)
   }
 
-  /** A daemon of another release may not know the route, and a restarting one answers the next time. */
+  /** Returns a fallback if a request fails, because the daemon may be restarting or too old to know the route. */
   async #orElse<T>(asked: () => Promise<T>, otherwise: T): Promise<T> {
     try {
       return await asked()

@@ -1,3 +1,5 @@
+/** Implements `muster events` and `muster events test`. */
+
 import type { Command } from 'commander'
 import {
   type Context,
@@ -7,6 +9,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { jsonText, plain } from '../../../cli/terminal/plain.ts'
 import { type Terminal, wrapped } from '../../../cli/terminal/terminal.ts'
 import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
@@ -15,15 +18,16 @@ import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 import { EVENT_ROUTES } from '../api.ts'
 
 const HELP = `
-There are few events: a rollout halted or finished, the quorum was lost or is back, a machine is silent or back, a server
-was replaced, an app is down or up again (only servers record that), or an error has kept a machine from its work for
-minutes. \`muster.events\` in the configuration also sends them to a phone, a chat or a program. \`muster logs\` shows
-everything else.
+muster records an event when a rollout halts or finishes, quorum is lost or regained, a machine becomes unreachable or
+returns, a server is replaced, or an error blocks a machine for several minutes. Servers also record when an app goes
+down or recovers. Each machine keeps its last 256 events. For more detail, use \`muster logs\`.
 
-Each machine keeps its last 256 events. With --json {"apiVersion", "events": [{"id", "at", "event", "severity",
-"message", "hint"}]}, and with --follow each event is a document of its own, on one line.
+To send events to a phone, a chat or a program, set \`muster.events\` in the configuration.
 
-Exit codes: 0 fine, 1 the machine does not answer, 2 wrong usage, 3 no daemon answers here.
+JSON output: {"apiVersion", "events": [{"id", "at", "event", "severity", "message", "hint"}]}. With --follow, each event
+is a separate JSON document on one line.
+
+Exit codes: 0 success, 1 machine unreachable, 2 usage error, 3 daemon unreachable.
 
 Examples:
   muster events
@@ -37,27 +41,28 @@ interface Options extends JsonOption, SocketOption {
 }
 
 export function addEvents(program: Command, context: Context): void {
-  const verb = withSocket(withJson(program.command('events')))
-  verb
-    .summary('show the few events that you should know about')
-    .description('Shows the few events of the cluster that you should know about, oldest first.')
-    .option('--node <node>', 'the events that another machine recorded')
-    .option('--all', 'the events of all machines, each once')
+  const command = withSocket(withJson(program.command('events')))
+  command
+    .helpGroup(HELP_GROUPS.monitoring)
+    .summary('show important cluster events')
+    .description('Shows important cluster events, oldest first.')
+    .option('--node <node>', 'show the events that another machine recorded')
+    .option('--all', 'show the events of all machines, without duplicates')
     .option('-f, --follow', 'keep printing new events, until Ctrl-C')
     .addHelpText('after', HELP)
     .action((options: Options) => events(options, context))
-  addTest(verb, context)
+  addTest(command, context)
 }
 
 const TEST_HELP = `
-It uses \`muster.events\` in this machine's configuration: try it on each machine.
+The test uses \`muster.events\` from this machine's configuration, so run it on each machine.
 
-Exit codes: 0 the receiver accepted it, 1 it did not, 2 wrong usage, 3 no daemon answers here.`
+Exit codes: 0 the receiver accepted the event, 1 delivery failed, 2 usage error, 3 daemon unreachable.`
 
 function addTest(events: Command, context: Context): void {
   withSocket(withJson(events.command('test')))
     .summary('send a test event')
-    .description('Sends one event to the address of `muster.events`, and shows the answer.')
+    .description('Sends a test event to the receiver configured in `muster.events`, and shows the response.')
     .addHelpText('after', TEST_HELP)
     .action(async (_: JsonOption & SocketOption, command: Command) => {
       const options: JsonOption & SocketOption = command.optsWithGlobals()
@@ -75,15 +80,15 @@ async function events(options: Options, context: Context): Promise<void> {
     throw new UsageError('--node and --all contradict each other', 'use one of them')
   const client = context.connect(options)
   const leaving = io.leaving()
-  const show = (notice: ClusterEvent): void => print(json ? jsonText(notice, 0) : textOf(notice, terminal))
+  const show = (event: ClusterEvent): void => print(json ? jsonText(event, 0) : textOf(event, terminal))
   const known = new Map<string, ClusterEvent>()
-  const take = (notice: ClusterEvent): void => {
-    if (idsOfSame(notice.id).some((id) => known.has(id))) return
-    known.set(notice.id, notice)
-    if (follow) show(notice)
+  const take = (event: ClusterEvent): void => {
+    if (idsOfSame(event.id).some((id) => known.has(id))) return
+    known.set(event.id, event)
+    if (follow) show(event)
   }
   if (all) await eventsOfAllMachines(client, follow === true, leaving, take, context)
-  else for await (const notice of clusterEventsOf(client, node, follow === true, leaving)) take(notice)
+  else for await (const event of clusterEventsOf(client, node, follow === true, leaving)) take(event)
   if (follow) return
   const kept = [...known.values()].sort((a, b) => (a.at < b.at ? -1 : 1))
   if (json) printJson({ apiVersion: 'muster/v1', events: kept })
@@ -102,26 +107,25 @@ function clusterEventsOf(
     .clusterEvents({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
 }
 
-/** Machines that do not answer are named on stderr. */
+/** Collects the events of all machines, and reports unreachable machines on stderr. */
 async function eventsOfAllMachines(
   client: DaemonClient,
   follow: boolean,
   leaving: AbortSignal,
-  take: (notice: ClusterEvent) => void,
+  take: (event: ClusterEvent) => void,
   { remark, cluster }: Context,
 ): Promise<void> {
-  // From elsewhere each request has its own connection, and one may break.
-  const isElsewhere = cluster() !== null
+  // Each remote request has its own connection, so a broken connection affects only one machine.
+  const isRemote = cluster() !== null
   const { nodes } = await client.status()
   await Promise.all(
     nodes
       .filter(({ role, path }) => role !== 'pending' || path === 'self')
       .map(async ({ id }) => {
         try {
-          for await (const notice of clusterEventsOf(client, id, follow, leaving)) take(notice)
+          for await (const event of clusterEventsOf(client, id, follow, leaving)) take(event)
         } catch (error) {
-          if (!(error instanceof DaemonApiError || (isElsewhere && error instanceof NoDaemonError)))
-            throw error
+          if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
           remark(`${error.message}; ${error.hint}`)
         }
       }),

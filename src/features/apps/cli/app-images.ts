@@ -1,4 +1,4 @@
-/** The images of `app apply --image` reach the machines before the manifest does, and the former ones go after it. */
+/** Distributes the images of `app apply --image` before the manifest is applied, and drops unused images afterwards. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
@@ -16,10 +16,10 @@ import { type AppOptions, warnAndAsk } from './change-app.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
-/** Each machine answers one question a second. */
+/** The polling interval. Each machine answers at most one request per second. */
 const POLL_MS = 1_500
 
-/** Any word counts, because operators and charts have fields of their own for images. */
+/** Treats every word in the manifest as a possible image name, because operators and charts use custom fields. */
 const imagesNamedIn = (manifest: string): Set<string> =>
   new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))
 
@@ -34,7 +34,7 @@ const change = (
   drop,
 })
 
-/** Refuses what no pod would start from. */
+/** Opens the image archives, and rejects any that no pod of the manifest could use. */
 export async function archivesFor(
   paths: readonly string[],
   manifest: string,
@@ -55,12 +55,12 @@ export async function archivesFor(
     if (used.length === 0)
       throw new UsageError(
         `${file.name} has ${joinNames(archive.images)}, which the manifest does not name`,
-        'correct the name or the tag; if a chart or an operator makes up the name, write it into a comment',
+        'correct the name or the tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
       )
     if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
       throw new UsageError(
-        `Kubernetes would ask a registry for ${joinNames(used)} all the same`,
-        'give the image a tag of its own, or its containers `imagePullPolicy: IfNotPresent`',
+        `Kubernetes would still pull ${joinNames(used)} from a registry`,
+        'use a tag other than latest, or set `imagePullPolicy: IfNotPresent`',
       )
     if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
       throw new UsageError(
@@ -71,7 +71,7 @@ export async function archivesFor(
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
     if (known?.archives.some(isOther))
       context.remark(
-        `The cluster has ${joinNames(used)} from another file. Pods that run keep that until they restart.`,
+        `The cluster has ${joinNames(used)} from another file. Running pods keep the old image until they restart.`,
       )
   }
   if (/pullPolicy"?: *["']?Always/i.test(manifest))
@@ -97,7 +97,7 @@ export async function bringImages(
   }
   const client = context.connect(options)
   for (const { file, archive } of given) {
-    // Nobody should send gigabytes to learn that they may not.
+    // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
     await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
     await sendFile(file, false, client, context, archive)
     await confirmAndSend(change(app, archive), null, options, context)
@@ -109,31 +109,31 @@ export async function bringImages(
   )
 }
 
-/** A machine that is off gets them when it is back. */
+/** Waits until all reachable machines have the archives. Other machines fetch them when they return. */
 async function untilOnMachines(
   sums: readonly string[],
   options: AppOptions,
   context: Context,
 ): Promise<void> {
   const over = context.io.timeout(parseDuration(options.timeout))
-  let said = ''
-  for (; said === '' || !over.aborted; await sleep(POLL_MS)) {
+  let lastLine = ''
+  for (; lastLine === '' || !over.aborted; await sleep(POLL_MS)) {
     const { machines } = await context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' })
     const lacking = machines.filter(({ report }) => !sums.every((sum) => report?.ready.includes(sum)))
     if (lacking.length === 0) return
-    const [fault] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
-    const line = `${joinNames(lacking.map(({ name }) => name))}${fault === undefined ? '' : `: ${fault}`}`
-    if (line !== said) context.remark(`Waiting for the images on ${line}`)
-    said = line
+    const [failure] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
+    const line = `${joinNames(lacking.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
+    if (line !== lastLine) context.remark(`Waiting for the images on ${line}`)
+    lastLine = line
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the images are not yet on ${said}`,
-    'the manifest was not applied; the machines go on trying, so run the command again, or without --image to wait no longer',
+    `the images are not yet on ${lastLine}`,
+    'the manifest was not applied; the machines keep trying, so run the command again, or omit --image to skip the wait',
   )
 }
 
-/** Takes out the app's archives that its manifest no longer needs. @returns whether there were any */
+/** Removes the app's image archives that its manifest no longer uses. Returns whether there were any. */
 export async function dropUnusedImages(
   app: string,
   manifest: string,

@@ -1,4 +1,4 @@
-/** Which app a file is meant for. The next version of shop-1.4.yaml is an update, not a second app. */
+/** Derives an app name from a file name. The version is ignored, so shop-1.5.yaml updates the app of shop-1.4.yaml. */
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
@@ -14,17 +14,17 @@ export function appNameOf(
     if (given !== '' && manifestName(given) === given) return given
     throw new UsageError(
       `an app cannot be named ${JSON.stringify(given)}`,
-      `use up to 40 small letters, digits and dashes, such as ${manifestName(given) || 'shop'}`,
+      `use up to 40 lowercase letters, digits and dashes, such as ${manifestName(given) || 'shop'}`,
     )
   }
   const whole = manifestName(fileName ?? '')
-  // `<(…)` is the file /dev/fd/63.
+  // Process substitution gives a path such as /dev/fd/63, which is not a usable name.
   if (/^(\d*|stdin)$/.test(whole))
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
   if (present.includes(whole)) return whole
   const stem = manifestName((fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')) || whole
   if (present.includes(stem)) return stem
-  // The configuration keeps the version in the name: shop-1-4.
+  // Apps from a configuration file keep the version in their name, such as shop-1-4.
   const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
   return versioned !== undefined && others.length === 0 ? versioned : stem
 }

@@ -1,5 +1,8 @@
+/** Registers `muster app` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addAppApply } from './apply.ts'
 import { addAppList } from './list.ts'
 import { addAppRemove } from './remove.ts'
@@ -7,12 +10,12 @@ import { addAppRemove } from './remove.ts'
 export function addApp(program: Command, context: Context): Command {
   const app = program
     .command('app')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
+    .helpGroup(HELP_GROUPS.apps)
     .summary('apply, list and remove Kubernetes manifests')
     .description(
-      'An app is one manifest that the cluster keeps applied. These verbs change nothing else, and restart nothing.',
+      'Manages apps. An app is a Kubernetes manifest that the cluster keeps applied. These commands change no other settings, and do not restart Kubernetes.',
     )
   addAppApply(app, context)
   addAppList(app, context)

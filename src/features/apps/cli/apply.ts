@@ -1,3 +1,5 @@
+/** Implements `muster app apply`. */
+
 import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -37,13 +39,16 @@ interface ApplyOptions extends AppOptions {
 }
 
 const HELP = `
-The app is named after the file, without its version: shop-1.5.yaml updates shop. Objects that the app had and the new
-text lacks are deleted, with their volumes: you see them first, and are asked. If Kubernetes refuses the manifest, the
-command fails with the reason, and \`muster status\` shows it until the app is corrected or removed. The same text is
-applied again, which brings back objects that were deleted. An image of --image needs no registry, and stays for as long
-as the app’s manifest names it.
-${COMMAND_HELP} It also has "name", "sha256", and "added" and "deleted" as lists of
-{"group", "kind", "namespace", "name"}, or null if no server can tell.
+The app is named after the file without its version, so shop-1.5.yaml updates the app "shop". Objects that are no longer
+in the manifest are deleted together with their volumes. The command lists them and asks for confirmation first.
+Applying an unchanged manifest recreates any of its objects that were deleted.
+
+If Kubernetes rejects the manifest, the command fails with the reason. \`muster status\` reports the problem until you
+correct or remove the app.
+
+Images passed with --image need no registry. They are kept for as long as the app's manifest refers to them.
+${COMMAND_HELP} The output also contains "name", "sha256", "added" and "deleted". The last two are lists of {"group",
+"kind", "namespace", "name"}, or null if unknown.
 
 Examples:
   muster app apply shop.yaml
@@ -53,16 +58,16 @@ Examples:
 
 export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
-    .argument('<file>', 'a manifest: a file, an address, or - for the standard input')
-    .option('--name <name>', 'the name of the app (default: that of the file)')
+    .argument('<file>', 'the manifest: a file, a URL, or - for stdin')
+    .option('--name <name>', 'the name of the app (default: derived from the file name)')
     .option('--checksum <sha256>', 'the SHA-256 that the file must have; needed with http://')
     .option(
       '--image <file>',
-      'a file of `docker save`, for all machines; may be given more than once',
+      'a file from `docker save` to distribute to all machines; can be repeated',
       (path, before: string[] = []) => [...before, path],
     )
     .summary('add or update an app, and wait until Kubernetes has applied it')
-    .description('Gives one manifest to all servers, and waits until Kubernetes has applied it.')
+    .description('Distributes a manifest to all servers, and waits until Kubernetes has applied it.')
     .addHelpText('after', HELP)
     .action((source: string, options: ApplyOptions) => apply(source, options, context))
 }
@@ -102,7 +107,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   if (options.dryRun)
     return print(
       isSame
-        ? `${name} has this text already${lacking(missing, ', and would get back ')}`
+        ? `${name} is unchanged${lacking(missing, ', and would get back ')}`
         : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
       [...warnings, ...archives.map(archiveLine)],
     )
@@ -116,7 +121,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
   await requireWhole(app, missing.length > 0, options, context)
   await dropUnusedImages(name, given.text, options, context)
-  const again = lacking(missing, 'got back ') || 'has this text already'
+  const again = lacking(missing, 'got back ') || 'is unchanged'
   print(isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`)
 }
 
@@ -135,12 +140,12 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   if (missing.length === 0) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${name} lacks ${objectsText(missing)}, and this machine cannot have it applied again`,
+    `${name} lacks ${objectsText(missing)}, and this machine cannot reapply it`,
     'run the command on a server, or with --cluster and an operator’s key',
   )
 }
 
-/** An object that waits for its finalizer can be applied without an error, and vanishes afterwards. */
+/** Verifies that the app was fully applied. An object with a pending finalizer applies cleanly and then vanishes. */
 async function requireWhole(
   app: AppReport,
   wasLacking: boolean,
@@ -153,13 +158,13 @@ async function requireWhole(
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `${name} still lacks ${objectsText(missing)}, which Kubernetes is deleting`,
-      'run the command again once that is done; a volume claim goes only when no pod uses it',
+      'run the command again once that is done; a volume claim is deleted only when no pod uses it',
     )
   if (state === 'applied') return
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
-    `its other objects may have been applied; correct it and apply it again, or take it out with \`muster app remove ${name}\``,
+    `its other objects may have been applied; correct it and apply it again, or remove it with \`muster app remove ${name}\``,
     { name, reason },
   )
 }
@@ -170,7 +175,7 @@ function objectsBefore(old: AppReport | undefined, given: GivenManifest): readon
   return old.sha256 === given.sha256 ? given.objects : old.objects
 }
 
-/** Many projects call their file install.yaml, and a renamed file is still the same app. */
+/** Rejects a derived name that is probably wrong: unrelated apps may share a file name, and files get renamed. */
 function refuseMistakenName(
   name: string,
   given: GivenManifest,
@@ -188,11 +193,11 @@ function refuseMistakenName(
   if (owner !== undefined)
     throw new UsageError(
       `${sharedWith(owner, given)}`,
-      `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one all the same`,
+      `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one anyway`,
     )
 }
 
-/** Apps often bring the same Namespace, which does no harm until one of them drops it. */
+/** Returns a warning if another app has the same objects. Namespaces are ignored, because apps often share them. */
 function sharedWith({ name, objects }: AppReport, given: GivenManifest): string | null {
   const [first, ...rest] = inBoth(given.objects, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
   if (first === undefined) return null

@@ -1,4 +1,4 @@
-/** What `app apply` and `app remove` share: their options, the question, the command, and the wait. */
+/** Provides the options, prompt, request and wait that `app apply` and `app remove` share. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
@@ -26,15 +26,15 @@ export interface AppOptions extends CommandOptions {
   readonly timeout: string
 }
 
-/** Members ask a server no more often than this. */
+/** The polling interval, which matches how often members refresh app states from a server. */
 const POLL_MS = 750
 
 export const withAppOptions = (command: CliCommand): CliCommand =>
   withYesOption(withCommandOptions(command))
-    .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
+    .option('--dry-run', 'show and validate the changes without applying them')
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
 
-/** Also refuses wrong options, and a reader's key, before anything is asked. */
+/** Returns the cluster's apps. It also rejects invalid options and read-only keys before any prompt. */
 export async function presentApps(options: AppOptions, context: Context): Promise<readonly AppReport[]> {
   parseDuration(options.timeout)
   reasonAndKeyOf(options, context)
@@ -57,7 +57,7 @@ export async function checked(app: AppReport, options: AppOptions, context: Cont
 
 export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
-/** With --yes, or without a terminal, the warnings are still said. */
+/** Shows the warnings and asks for confirmation. They are also printed with --yes or without a terminal. */
 export async function warnAndAsk(
   warnings: readonly string[],
   options: AppOptions,
@@ -70,8 +70,8 @@ export async function warnAndAsk(
 }
 
 /**
- * @param text null takes the manifest out of the plan
- * @param seen the checksum that the app had when the user was told what happens; null if it was new
+ * Uploads a manifest and adds it to the plan, or removes it from the plan if `text` is null.
+ * @param seen the app's checksum when the user reviewed the change, or null for a new app
  */
 export async function sendManifest(
   name: string,
@@ -89,7 +89,7 @@ export async function sendManifest(
   await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
 }
 
-/** For a dry run. Only Kubernetes can tell whether it takes the objects, when it gets them. */
+/** Has the leader validate a manifest change for a dry run. Kubernetes may still reject the objects later. */
 export const requireManifestAccepted = (
   name: string,
   sha256: string,
@@ -104,7 +104,7 @@ const changedMeanwhile = (name: string): CliError =>
     'see `muster app list`, and run the command again',
   )
 
-/** Returns once Kubernetes has applied or refused this text. @param doing such as `applied shop` */
+/** Waits until Kubernetes applies or rejects the manifest. `doing`, such as `applied shop`, is for the timeout error. */
 export async function settled(
   { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
   doing: string,
@@ -124,7 +124,7 @@ export async function settled(
         throw error
       })
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
-    // The machine that answers may get the plan a moment after the command has returned.
+    // The new plan may arrive late, so a missing app is a conflict only if the app was seen before.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
     if (app !== null && app.state !== 'pending') return app
     if (app?.reason != null && app.reason !== last?.reason) context.remark(`not yet: ${app.reason}`)
@@ -134,6 +134,6 @@ export async function settled(
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `Kubernetes has not ${doing} within ${durationText(timeoutMs)}${last?.reason == null ? '' : `: ${last.reason}`}`,
-    'it goes on trying: see `muster app list` and `muster status`, or run the command again to wait longer',
+    'Kubernetes keeps trying: see `muster app list` and `muster status`, or run the command again to wait longer',
   )
 }

@@ -1,10 +1,10 @@
-/** Says what Kubernetes deletes when a manifest changes or goes. */
+/** Describes which objects Kubernetes deletes when a manifest is changed or removed. */
 
 import { plain } from '../../../cli/terminal/plain.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type AppObject, type AppReport, objectText, type Stray } from '../app-report.ts'
 
-/** Most kinds have a namespace, and k3s puts objects that name none into `default`. */
+/** Returns an object's identity. A missing namespace counts as `default`, which is where k3s puts such objects. */
 const keyOf = ({ group, kind, namespace, name }: AppObject): string =>
   [group, kind, namespace ?? 'default', name].join('/')
 
@@ -21,7 +21,7 @@ export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray
 
 export const objectsText = (objects: readonly AppObject[]): string => joinNames(objects.map(objectText))
 
-/** @param dropped what the app no longer has. Kubernetes deletes only those that the app still owns. */
+/** Determines which objects dropped from a manifest get deleted. Objects that another app took over are kept. */
 export function fateOf(
   dropped: readonly AppObject[],
   app: AppReport | undefined,
@@ -32,7 +32,7 @@ export function fateOf(
   const spaces = new Set(
     without(dropped, kept).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
   )
-  // A Namespace takes all in it along, whoever owns that.
+  // Deleting a Namespace deletes everything in it, regardless of the owner.
   const staying = kept.filter(({ namespace }) => namespace === null || !spaces.has(namespace))
   const deleted = without(dropped, staying)
   const lines = [
@@ -45,9 +45,9 @@ export function fateOf(
 }
 
 export const lacksHeading = (name: string): string =>
-  `The new text of ${name} lacks these objects. Kubernetes deletes them:`
+  `The new manifest of ${name} lacks these objects. Kubernetes deletes them:`
 
-/** What goes with an object, by its kind. These are listed first, and all of them. */
+/** The kinds whose deletion destroys further data. Such objects are listed first, and never truncated. */
 const LOSSES: ReadonlyMap<string, string> = new Map([
   ['Namespace', 'with everything in it, volumes too'],
   ['PersistentVolumeClaim', 'with the data on its volume'],
@@ -57,7 +57,7 @@ const LOSSES: ReadonlyMap<string, string> = new Map([
 ])
 const OTHERS_SHOWN = 20
 
-/** @param others the apps that stay: they may have objects in a namespace that goes */
+/** Lists the objects to delete, and notes which of the remaining apps (`others`) still use them. */
 export function deletionLines(deleted: readonly AppObject[], others: readonly AppReport[]): string[] {
   const isHit = (object: AppObject, { objects }: AppReport): boolean =>
     inBoth([object], objects ?? []).length > 0 ||

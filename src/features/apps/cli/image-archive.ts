@@ -1,4 +1,4 @@
-/** Reads which images a file of `docker save` has, or an OCI archive of podman, skopeo or buildx. */
+/** Reads the image names and architectures from a `docker save` or OCI archive. */
 import { stat } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
@@ -18,21 +18,21 @@ export interface GivenArchive {
 }
 
 const DOCUMENT_BYTES_MAX = 1024 ** 2
-/** PowerShell's `>` turns a file into text. */
+/** The hint advises against `>`, because PowerShell's redirection corrupts binary output. */
 const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
 
 const dockerSchema = z.array(z.object({ RepoTags: z.array(z.string()).nullish() }))
 const indexSchema = z.object({
   manifests: z.array(z.object({ annotations: z.record(z.string(), z.string()).default({}) })),
 })
-/** buildx adds attestations, whose system is `unknown`. */
+/** Matches Linux image configs only, which skips the attestations that buildx adds with the OS `unknown`. */
 const configSchema = z.object({ architecture: z.string(), os: z.literal('linux'), rootfs: z.object({}) })
 
 export async function openArchive(name: string): Promise<GivenArchive> {
   const unfit = (why: string): UsageError => new UsageError(`${name} ${why}`, HOW_TO_SAVE)
   const { read, ...content } = await contentOf(name).catch((error: unknown) => {
     throw unfit(
-      errorCode(error) === 'ENOENT' ? 'does not exist' : `is no archive of images: ${errorText(error)}`,
+      errorCode(error) === 'ENOENT' ? 'does not exist' : `is not an image archive: ${errorText(error)}`,
     )
   })
   if (content.architectures.length === 0) throw unfit('has no image for Linux')
@@ -47,7 +47,7 @@ export async function openArchive(name: string): Promise<GivenArchive> {
 async function contentOf(
   path: string,
 ): Promise<Pick<Archive, 'images' | 'architectures'> & Pick<ImageFile, 'read'>> {
-  // A pipe could be read only once.
+  // The archive is read several times, so it cannot be a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
   const read = await unpackedReader(path)
   const architectures = new Set<string>()
@@ -63,7 +63,7 @@ async function contentOf(
     const config = configSchema.safeParse(document).data
     if (config !== undefined) architectures.add(config.architecture)
   }
-  // containerd prefers the index, too.
+  // Prefer the names in the OCI index, as containerd does.
   return {
     read,
     images: [...new Set(ofIndex ?? ofDocker.map(fullImageName))],
@@ -71,7 +71,7 @@ async function contentOf(
   }
 }
 
-/** containerd takes it as it stands, and Kubernetes finds only a whole one. */
+/** Returns the image name if it is fully qualified. containerd imports short names as is, and Kubernetes misses them. */
 function nameInIndex({ annotations }: z.infer<typeof indexSchema>['manifests'][number]): string[] {
   const name =
     annotations['io.containerd.image.name'] ?? annotations['org.opencontainers.image.ref.name'] ?? ''

@@ -1,3 +1,5 @@
+/** Implements `muster app list`. */
+
 import type { Command as CliCommand } from 'commander'
 import {
   type Context,
@@ -14,16 +16,17 @@ import { objectsText, straysOf } from './deletions.ts'
 import { NO_OBJECTS_SHA256 } from './remove.ts'
 
 const HELP = `
-An app is applied, pending, refused, removing, or incomplete: somebody has deleted objects of it.
-Applied means that Kubernetes has all its objects;
-\`muster top\` shows whether their pods run. With --json {"apps": [{"name", "sha256", "state", "reason"}]}.
+An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in
+Kubernetes, and "incomplete" means that some were deleted. To see whether the pods are running, use \`muster top\`.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+JSON output: {"apps": [{"name", "sha256", "state", "reason"}]}.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addAppList(app: CliCommand, context: Context): void {
   withSocket(withJson(app.command('list')))
     .summary('show the apps, and whether Kubernetes has applied them')
-    .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')
+    .description('Lists the cluster’s manifests with their states and abbreviated checksums.')
     .addHelpText('after', HELP)
     .action(async (options: JsonOption & SocketOption) => {
       const apps = (await context.connect(options).routes(APP_ROUTES).apps({ check: ALL_APPS })).map(rowOf)

@@ -1,4 +1,4 @@
-/** Reads a manifest from a file, an address or the standard input. All three are decoded and checked alike. */
+/** Reads, decodes and validates a manifest from a file, a URL or stdin. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { basename } from 'node:path'
@@ -13,10 +13,10 @@ import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 
 export interface GivenManifest {
-  /** Null for the standard input. */
+  /** The file name, or null if the manifest comes from stdin. */
   readonly fileName: string | null
   readonly text: string
-  /** Of the text, which differs from that of the file if it had to be decoded. */
+  /** The checksum of the decoded text, which can differ from the checksum of the file. */
   readonly sha256: string
   readonly objects: readonly AppObject[]
 }
@@ -31,23 +31,23 @@ export async function manifestFrom(
   checksum: string | undefined,
   context: Context,
 ): Promise<GivenManifest> {
-  const url = /^[a-z][a-z0-9+.-]*:\/\//i.test(source) ? addressOf(source, checksum) : null
+  const url = /^[a-z][a-z0-9+.-]*:\/\//i.test(source) ? urlOf(source, checksum) : null
   const fileName = source === '-' ? null : url === null ? basename(source) : fileNameOf(source)
-  // An address may have a password or a token.
-  const called =
+  // Messages omit the URL's credentials and query, which may contain secrets.
+  const label =
     url === null ? (source === '-' ? 'the standard input' : source) : `${url.origin}${url.pathname}`
   const wanted = checksum === undefined ? null : checksumOf(checksum, fileName ?? '-')
-  const bytes = url === null ? await read(source, called, context) : await download(source, context)
+  const bytes = url === null ? await read(source, label, context) : await download(source, context)
   if (wanted !== null && wanted !== sumOf(bytes))
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${called} has the checksum ${sumOf(bytes)}, not ${wanted}`,
+      `${label} has the checksum ${sumOf(bytes)}, not ${wanted}`,
       'check that both belong to the same version',
     )
-  const reading = readManifest(bytes, called)
+  const reading = readManifest(bytes, label)
   if (reading.kind === 'fault') throw new UsageError(reading.message, reading.hint)
   if (reading.objects.length === 0)
-    throw new UsageError(`${called} has no objects`, 'to delete an app, use `muster app remove NAME`')
+    throw new UsageError(`${label} has no objects`, 'to delete an app, use `muster app remove NAME`')
   for (const { message, hint } of reading.warnings) context.remark(`warning: ${message} (${hint})`)
   return {
     fileName,
@@ -65,38 +65,35 @@ export const appObjectOf = ({
   ...rest,
 })
 
-function addressOf(source: string, checksum: string | undefined): URL {
+function urlOf(source: string, checksum: string | undefined): URL {
   const url = URL.parse(source)
   if (url === null || !['http:', 'https:'].includes(url.protocol))
-    throw new UsageError(
-      'the address is no valid one with https:// or http://',
-      'give such an address, or a file',
-    )
+    throw new UsageError('this is not a valid https:// or http:// URL', 'give a valid URL or a file')
   if (url.protocol === 'http:' && checksum === undefined)
     throw new UsageError(
-      'anybody on the way can change what comes by http://',
+      'a download over http:// can be modified in transit',
       'add --checksum with the SHA-256 of the file, or use https://',
     )
   return url
 }
 
 function checksumOf(value: string, fileName: string): string {
-  const faults: ConfigIssue[] = []
+  const issues: ConfigIssue[] = []
   const sha256 = readChecksum(
     value,
     fileName,
     { file: './--checksum', line: null, key: '--checksum' },
-    faults,
+    issues,
   )
   if (sha256 !== null) return sha256
   throw new UsageError(
-    `--checksum: ${faults[0]?.message}`,
+    `--checksum: ${issues[0]?.message}`,
     'give the 64 hexadecimal digits that `sha256sum FILE` prints',
   )
 }
 
-/** Also reads a pipe, as in `<(helm template …)`. It stops just past the limit, which the reader then reports. */
-async function read(source: string, called: string, { io }: Context): Promise<Buffer> {
+/** Reads a file or pipe. It stops just past the size limit, so that the manifest parser reports the excess. */
+async function read(source: string, label: string, { io }: Context): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   let length = 0
   try {
@@ -110,14 +107,11 @@ async function read(source: string, called: string, { io }: Context): Promise<Bu
     const code: unknown = Reflect.get(Object(error), 'code')
     if (code === 'EISDIR')
       throw new UsageError(
-        `${called} is a directory`,
+        `${label} is a directory`,
         'an app is one file: join several with a line --- between them',
       )
     const why = code === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
-    throw new UsageError(
-      `${called} ${why}`,
-      'name a file, an address with https://, or - for the standard input',
-    )
+    throw new UsageError(`${label} ${why}`, 'name a file, an https:// URL, or - for the standard input')
   }
   return Buffer.concat(chunks)
 }
@@ -129,7 +123,7 @@ async function download(url: string, context: Context): Promise<Buffer> {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot download ${errorText(error)}`,
-      'check the address, or download the file yourself and name it; a manifest may have 8 MiB',
+      'check the URL, or download the file yourself and pass its path; the size limit is 8 MiB',
     )
   }
 }

@@ -1,4 +1,4 @@
-/** What a change of the cluster's settings deletes in Kubernetes, for the verbs of `muster config`. */
+/** Warns about Kubernetes objects that a settings change through `muster config` would delete. */
 
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
@@ -18,7 +18,7 @@ import {
 } from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
 
-/** @param brought the texts of local files; those behind a `url` are not known here */
+/** Returns the warnings. `brought` has the local manifests; the content of manifests with a `url` is unknown here. */
 export async function manifestWarnings(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -51,7 +51,7 @@ export async function manifestWarnings(
       const after = objectsOf(successor.sha256)
       if (before === null) return [unknownDeletions(name)]
       if (after === null)
-        return [`Objects of ${name} that its new text lacks are deleted, with their volumes.`]
+        return [`Objects of ${name} that its new manifest lacks are deleted, with their volumes.`]
       const app = apps.find((each) => each.name === name)
       return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
     }
@@ -65,12 +65,12 @@ export async function manifestWarnings(
         : [`If ${renamed.name} is its next version, give that manifest \`name: ${name}\`.`]
     if (current.distribution !== 'k0s')
       return [
-        `The manifest ${name} goes, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
+        `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
         ...keep,
       ]
     const lines = deletionLines(before ?? [], staying)
     return [
-      `The manifest ${name} goes, and k0s deletes its objects${before === null ? ', with their volumes.' : ':'}`,
+      `The manifest ${name} is removed, and k0s deletes its objects${before === null ? ', with their volumes.' : ':'}`,
       ...lines,
       ...keep,
     ]
@@ -78,7 +78,7 @@ export async function manifestWarnings(
   return [...leftovers, ...deletions]
 }
 
-/** That daemon has no such routes. @until 15 */
+/** Converts an API error to null, because older daemons lack the app routes. @until 15 */
 export function nullFromOlderDaemon(error: unknown): null {
   if (error instanceof DaemonApiError) return null
   throw error

@@ -1,6 +1,6 @@
 /**
- * k3s leaves the objects of a file that vanishes, and k0s deletes them only if its leader sees it go. Both delete
- * what a manifest no longer has. So the app first gets a text without objects, and leaves once that is applied.
+ * Implements `muster app remove`. Deleting the manifest file is not enough: k3s keeps the objects, and k0s deletes them
+ * only if its leader sees the deletion. So the command first applies an empty manifest, which both prune.
  */
 import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
@@ -26,14 +26,15 @@ const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nit
 export const NO_OBJECTS_SHA256 = sumOf(NO_OBJECTS)
 
 const HELP = `
-With k3s and with k0s all objects of the app are deleted, with their volumes: you see them first, and are asked. If the
-command is interrupted, \`muster app list\` shows the app as removing: run the command again.
-${COMMAND_HELP} It also has "name", and "deleted" as a list of
-{"group", "kind", "namespace", "name"}, or null if no server can tell.`
+All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them and asks for
+confirmation first. If it is interrupted, \`muster app list\` shows the app as "removing"; run the command again to
+finish.
+${COMMAND_HELP} The output also contains "name" and "deleted". "deleted" is a list of {"group", "kind", "namespace",
+"name"}, or null if unknown.`
 
 export function addAppRemove(app: CliCommand, context: Context): void {
   withAppOptions(app.command('remove'))
-    .argument('<name>', 'as `muster app list` shows it')
+    .argument('<name>', 'an app name from `muster app list`')
     .summary('delete an app and its objects')
     .description('Deletes the objects of one manifest in Kubernetes, and then the manifest.')
     .addHelpText('after', HELP)
@@ -44,7 +45,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {
-    // Its first `apply` was interrupted, or `muster config` has taken its manifest out.
+    // Images can exist without a manifest if the first `apply` was interrupted, or `muster config` removed it.
     if (await dropUnusedImages(name, '', options, context)) {
       const message = `the images of ${name} ${options.dryRun ? 'would be' : 'are'} removed`
       return options.json
@@ -80,7 +81,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     throw new CliError(
       'MUSTER_E_REFUSED',
       `Kubernetes has not ${doing}: ${reason}`,
-      `it goes on trying; run \`muster app remove ${name}\` again once the cause is gone`,
+      `Kubernetes keeps trying; run \`muster app remove ${name}\` again once the cause is gone`,
       { name, reason },
     )
   await dropUnusedImages(name, '', options, context)

@@ -1,3 +1,5 @@
+/** Implements `muster snapshot import`, which backs up a k3s cluster that muster does not manage. */
+
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -24,18 +26,17 @@ interface Options extends ConfigOption, JsonOption {
 }
 
 const HELP = `
-Run it as root on a server of the old cluster, whose data it does not change. First stop a k3s with SQLite, which single
-servers have: \`systemctl stop k3s\`. Its pods keep running. A k3s with etcd may run.
+Run this command as root on a server of the old cluster. It does not change that cluster's data. If k3s uses SQLite,
+which is the default for a single server, first run \`systemctl stop k3s\`; the pods keep running. With etcd, k3s can
+keep running. You need free space of three times the datastore's size in the output directory.
 
-The backup is encrypted with the new network's token: that of --token-file, else of this machine's configuration. Beside
-the file, it needs free disk space of three times the datastore.
+The backup contains all Kubernetes objects, such as Deployments and Secrets, but not the data in local-path volumes. It
+is encrypted with the new network's token, from --token-file or this machine's configuration.
 
-It contains all objects of Kubernetes, such as Deployments and Secrets, but not the data of volumes on the machines' disks
-(local-path).
-
-Exit codes: 0 the file is written, 1 it failed, 2 wrong usage or configuration. With --json {"file", "version", "keys",
-"distribution", "files", "renamed"}: what the new cluster needs in its configuration (null if that is unknown), the files
-that these arguments name, and the nodes that will get another name.
+Exit codes: 0 success, 1 failure, 2 usage or configuration error. JSON output: {"file", "version", "keys",
+"distribution", "files", "renamed"}. "distribution" contains the settings that the new cluster needs, or null if they
+are unknown. "files" lists the files that those settings refer to, and "renamed" lists the nodes whose names will
+change.
 
 Examples:
   muster snapshot import
@@ -43,11 +44,13 @@ Examples:
 
 export function addSnapshotImport(snapshot: Command, context: Context): void {
   withConfig(withJson(snapshot.command('import')))
-    .argument('[file]', 'a new file (default: k3s-HOST-TIME.backup, here)')
-    .summary('back up an existing k3s, to move it into a cluster of muster')
-    .description('Makes a backup of a k3s that muster did not start. A new cluster can restore it.')
+    .argument('[file]', 'the file to write (default: ./k3s-HOST-TIME.backup)')
+    .summary('back up an existing k3s cluster to migrate it to muster')
+    .description(
+      'Backs up a k3s cluster that muster does not manage, so that you can restore it in a new cluster.',
+    )
     .option('--data-dir <directory>', 'the data directory of k3s', '/var/lib/rancher/k3s')
-    .option('--k3s <file>', 'the binary of k3s (default: in PATH or a usual place)')
+    .option('--k3s <file>', 'the k3s binary (default: search PATH and the standard locations)')
     .option('--token-file <file>', 'the token of the new network')
     .addHelpText('after', HELP)
     .action((file: string | undefined, options: Options) => importK3s(file, options, context))
@@ -81,10 +84,10 @@ async function importK3s(named: string | undefined, options: Options, context: C
   else context.print(nextSteps(file, join(data, 'server'), made))
 }
 
-/** Keeps the indentation, because people copy these lines. */
+/** Sanitizes a line but keeps its indentation, because users copy these lines into YAML files. */
 const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${plain(line.trimStart())}`
 
-/** With more, the rest is counted. */
+/** The maximum number of renamed nodes that are listed by name. */
 const RENAMED_MAX = 5
 
 function renamedLines({ renamed }: ExistingBackup): string[] {
@@ -141,7 +144,7 @@ function nextSteps(file: string, server: string, made: ExistingBackup): string {
     ...(isComplete
       ? []
       : [
-          '   No Node tells the old servers’ arguments: if they had --cluster-cidr and --service-cidr, set them there too.',
+          '   The old servers’ arguments are unknown: if they had --cluster-cidr and --service-cidr, set them there too.',
         ]),
     '2. On each machine of the old cluster that moves to the new one, stop k3s (on agents k3s-agent):',
     '',

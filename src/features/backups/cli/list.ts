@@ -1,3 +1,5 @@
+/** Implements `muster snapshot list`. */
+
 import type { Command } from 'commander'
 import {
   type Context,
@@ -15,15 +17,16 @@ import { BACKUP_ROUTES } from '../api.ts'
 import { ONLY_SERVERS } from '../core/schedule.ts'
 
 const HELP = `
-\`verified\` says when a copy was last read back and checked. Servers and places that do not answer are named below.
+The \`verified\` column shows when a copy was last read back and checked. Unreachable servers and backup destinations
+are listed below the table, and under "silent" in the JSON output.
 
-Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers. With --json {"apiVersion", "backups": […],
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"apiVersion", "backups": […],
 "silent": […]}.`
 
 export function addSnapshotList(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('list')))
-    .summary('list the backups, and where they are')
-    .description('Lists the backups on all servers, in the folder and in the bucket.')
+    .summary('list the backups and their locations')
+    .description('Lists the backups on all servers, and in the configured folder and S3 bucket.')
     .addHelpText('after', HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
 }

@@ -1,11 +1,11 @@
-/** What a restore does to the cluster's manifests, for the person who is about to confirm it. */
+/** Describes how a restore changes the cluster's manifests, for the confirmation prompt. */
 
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { TakeoverDocument } from '../api.ts'
 
 const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 
-/** @param isKept a person wants the present ones to stay */
+/** Returns the lines to show. `isKept` is true if the user passed --keep-manifests. */
 export function manifestsText({ manifests, isKnown, present }: TakeoverDocument, isKept: boolean): string[] {
   const presently = ({ name }: Manifest): Manifest | undefined => present.find((one) => one.name === name)
   const changed = manifests.filter((one) => ![undefined, one.sha256].includes(presently(one)?.sha256))
@@ -15,7 +15,7 @@ export function manifestsText({ manifests, isKnown, present }: TakeoverDocument,
     const others = [...changed, ...dropped]
     if (others.length === 0) return []
     return [
-      `warning: ${namesOf(others)} will be applied to the restored data, which may have come from another version. What that had and this one lacks is deleted, with its volumes`,
+      `warning: ${namesOf(others)} will be applied to the restored data, which may have come from another version. Restored objects that are not in the current manifests are deleted, with their volumes`,
     ]
   }
   if (!isKnown && dropped.length > 0)

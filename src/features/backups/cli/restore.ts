@@ -1,3 +1,5 @@
+/** Implements `muster snapshot restore`. */
+
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -32,19 +34,21 @@ interface Options extends CommandOptions {
 }
 
 const HELP = `
-Run it on a server that is a member of the datastore. Everything that was written to it since the backup is lost. Volumes
-keep their present data, and are named before you are asked. Each server moves its former data aside, and \`muster status\`
-says where to. If restoring fails, \`muster lock break\` lets another server go on with its data. The command ends once the
-restore has begun: \`muster status --wait ready\` waits for its end.
+Run this command on a server that is a datastore member. All datastore changes since the backup are lost. Volumes keep
+their current data, and are listed before you confirm. Each server moves its old data aside, and \`muster status\` shows
+the location.
 
-The cluster's manifests become those of the backup. If a backup does not contain them, muster stops applying the present
-ones, which could delete restored objects. A cluster with other --cluster-cidr, --service-cidr or --secrets-encryption than
-the backup's is refused.
+The command returns when the restore has started. Use \`muster status --wait ready\` to wait until it finishes. If the
+restore fails, \`muster lock break\` lets another server continue with its own data.
 
-After the loss of all machines, form a cluster of new ones, and restore there, from a file or the bucket. Machines, their
-roles and addresses stay those of the new cluster. If that has another token, give the old one with --token-file. A token of
-\`muster token pin\` or \`rotate\` forms no cluster: make a new one. Volumes then come back from the folder or the
-bucket, each before its app starts.
+The backup's manifests replace the cluster's manifests. If the backup does not include its manifests, muster stops
+applying the current ones, because they could delete restored objects. The restore is rejected if --cluster-cidr,
+--service-cidr or --secrets-encryption differs between the cluster and the backup.
+
+After the loss of all machines, form a new cluster and restore from a file or the S3 bucket. The new cluster keeps its
+own machines, roles and addresses. A token from \`muster token pin\` or \`muster token rotate\` cannot form a cluster,
+so generate a new token in that case, and pass the old token with --token-file. Each volume is then restored from the
+backup folder or bucket before its app starts.
 ${COMMAND_HELP}
 
 Examples:
@@ -54,14 +58,17 @@ Examples:
 
 export function addSnapshotRestore(snapshot: Command, context: Context): void {
   withYesOption(withCommandOptions(snapshot.command('restore')))
-    .argument('<backup>', 'a name of `muster snapshot list`, a file, or s3://BUCKET/…/NAME')
+    .argument('<backup>', 'a name from `muster snapshot list`, a file, or s3://BUCKET/…/NAME')
     .summary('restore the datastore from a backup')
     .description('Restores the datastore of the whole cluster from a backup.')
     .option(
       '--token-file <file>',
-      'the token that the backup was encrypted with, if the network has another now',
+      'the token that the backup was encrypted with, if it differs from the current token',
     )
-    .option('--keep-manifests', 'apply the present manifests to the restored data, and delete what they lack')
+    .option(
+      '--keep-manifests',
+      'keep the current manifests, and delete restored objects that they no longer contain',
+    )
     .addHelpText('after', HELP)
     .action((from: string, options: Options) => restore(from, options, context))
 }
@@ -83,9 +90,11 @@ async function restore(from: string, options: Options, context: Context): Promis
   if (step !== null) context.remark(step)
   const isKept = options.keepManifests === true
   const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
-  for (const remark of remarks) context.remark(plain(remark))
-  const isSaid = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
-  const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
+  for (const note of remarks) context.remark(plain(note))
+  const manifestsDiffer = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
+  const manifests = manifestsDiffer
+    ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] }
+    : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
   const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
   if (options.yes === true) for (const line of volumes) context.remark(line)
@@ -98,14 +107,14 @@ async function restore(from: string, options: Options, context: Context): Promis
 const FOLLOW =
   'Follow it with `muster status --watch`, or wait for its end with `muster status --wait ready --timeout 15m`.'
 
-/** Null if the running Kubernetes can read the backup. */
+/** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
 function versionStep(made: string | null, running: string | null): string | null {
   if (made === null || running === null || stepError(made, running) === null) return null
   const isNewer = (k3sVersion(made)?.minor ?? 0) > (k3sVersion(running)?.minor ?? 0)
-  const way = isNewer
+  const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'
-  return `warning: ${made} made this backup, and ${running} runs here. Kubernetes can only read what its own minor version wrote, or the one before: ${way}`
+  return `warning: ${made} made this backup, and ${running} runs here. Kubernetes can only read what its own minor version wrote, or the one before: ${fix}`
 }
 
 const questionOf = (backup: BackupDocument, now: Date): string =>

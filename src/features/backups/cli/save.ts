@@ -1,3 +1,5 @@
+/** Implements `muster snapshot save`. */
+
 import type { Command } from 'commander'
 import {
   type Context,
@@ -14,14 +16,14 @@ import { BACKUP_ROUTES } from '../api.ts'
 import { keyCountText } from './backup-text.ts'
 
 const HELP = `
-Run it on a server. The backup is verified, then copied to the other servers, and to the folder and the bucket of the
-configuration. Of the backups that people made, the newest 8 are kept (backups.keep): copy others elsewhere.
+Run this command on a server. The backup is verified, and then copied to the other servers and to the configured folder
+and S3 bucket. muster keeps the newest 8 manual backups (backups.keep). Copy a backup elsewhere to keep it longer.
 
-It is encrypted with the network's token: whoever has both has the cluster. After \`muster token rotate\` older backups
-still need the old token.
+The backup is encrypted with the network token. Anyone who has both can take control of the cluster. After \`muster
+token rotate\`, older backups still need the old token.
 
-Exit codes: 0 fine, 1 it failed, or some place did not get it, 2 wrong usage, 3 no daemon answers. With --json {"backup"};
-if some place did not get it {"error", "backup", "missing": […]}.
+Exit codes: 0 success, 1 the backup or one of its copies failed, 2 usage error, 3 daemon unreachable. JSON output:
+{"backup"}, or {"error", "backup", "missing": […]} if a copy failed.
 
 Examples:
   muster snapshot save
@@ -29,9 +31,9 @@ Examples:
 
 export function addSnapshotSave(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('save')))
-    .argument('[name]', 'its name (default: the network’s name and the time)')
+    .argument('[name]', 'the name of the backup (default: the network name and the time)')
     .summary('back up the datastore now')
-    .description('Makes a backup of the datastore. The data of volumes has its own: see `muster volume`.')
+    .description('Backs up the datastore. Volume data is backed up separately: see `muster volume`.')
     .addHelpText('after', HELP)
     .action((name: string | undefined, options: JsonOption & SocketOption) =>
       save(name ?? null, options, context),
@@ -48,7 +50,7 @@ async function save(
   else context.print(plain(savedText(backup)))
 }
 
-/** @throws CliError, also if only some place did not get it */
+/** Creates a backup. Throws a CliError if the backup fails, or if any destination did not receive a copy. */
 export async function saveBackup(
   name: string | null,
   options: SocketOption,

@@ -1,24 +1,27 @@
+/** Registers `muster snapshot` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addSnapshotImport } from './import.ts'
 import { addSnapshotList } from './list.ts'
 import { addSnapshotRestore } from './restore.ts'
 import { addSnapshotSave } from './save.ts'
 
 const HELP = `
-A backup is a snapshot of the datastore with the manifests and everything else that a restore needs, encrypted with the
-network's token. Every server has a copy. Volumes have backups of their own: see \`muster volume\`.
+A backup contains a datastore snapshot, the manifests and everything else that a restore needs. It is encrypted with the
+network token, and every server keeps a copy. Volumes are backed up separately: see \`muster volume\`.
 
-The schedule, a folder and a bucket are set in the configuration: config/reference.yaml, backups.`
+To set a schedule, a backup folder or an S3 bucket, see \`backups\` in config/reference.yaml.`
 
 export function addSnapshot(program: Command, context: Context): Command {
   const snapshot = program
     .command('snapshot')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('back up the datastore, and restore it')
-    .description('Backups of the datastore, which has all objects of Kubernetes.')
+    .helpGroup(HELP_GROUPS.apps)
+    .summary('back up and restore the datastore')
+    .description('Manages backups of the datastore, which holds all Kubernetes objects.')
     .addHelpText('after', HELP)
   addSnapshotSave(snapshot, context)
   addSnapshotList(snapshot, context)

@@ -1,3 +1,5 @@
+/** Formats the contents of an offline bundle, and the commands that install them. */
+
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
@@ -32,7 +34,7 @@ export function upgradeCommands({ files }: BundleManifest): string[] {
   return releasesOf(systems).map((images) => `  muster upgrade ${wordsOf(images).map(shown).join(' ')}`)
 }
 
-/** On each machine (docs/updating-muster.md). */
+/** Returns the commands to run on each machine to update muster from the bundle (docs/updating-muster.md). */
 export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
   muster.map(({ name, sha256 }) => {
     const file = shown(name)
@@ -44,7 +46,7 @@ export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
 
 const shown = (word: string): string => shellWord(plain(word))
 
-/** The first image of each architecture is one release, the second of each the next. */
+/** Groups images into releases: the nth image of each architecture belongs to the nth release. */
 function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
   const releases: BundledFile[][] = []
   for (const file of systems) {
@@ -60,7 +62,7 @@ function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
 
 const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
 
-/** Several images need addresses, but nothing is downloaded: the machines know the checksums. */
+/** Returns the arguments for `muster upgrade`. Several images need URLs, but machines find them by checksum. */
 function wordsOf(images: readonly BundledFile[]): string[] {
   const [first, ...more] = images
   if (first === undefined) return []

@@ -1,25 +1,28 @@
+/** Registers `muster bundle` and its subcommands. */
+
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addBundleCheck } from './check.ts'
 import { addBundleFetch } from './fetch.ts'
 import { addBundleLoad } from './load.ts'
 import { addBundleMake } from './make.ts'
 
 const HELP = `
-On a computer with internet, with the configuration file of the machines:
+Create the bundle from the cluster's configuration file, on a computer with internet access:
   muster bundle make my-cluster.yaml
-At the site, on one machine, which gives it to all others:
+Load the bundle on one machine at the site, which distributes it to the others:
   sudo muster bundle load /media/stick/shop-12-v1.33.10+k3s1.tar`
 
 export function addBundle(program: Command, context: Context): Command {
   const bundle = program
     .command('bundle')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
     .helpCommand(false)
-    .summary('pack all that a site without internet needs into one file')
+    .helpGroup(HELP_GROUPS.setup)
+    .summary('create and load bundles for sites without internet access')
     .description(
-      'One file with everything that a site without internet needs: muster, k3s, k0s or etcd, container images, operating systems.',
+      'Manages offline bundles. A bundle is one file with everything that an air-gapped site needs: muster, k3s, k0s or etcd, container images and operating system images.',
     )
     .addHelpText('after', HELP)
   addBundleMake(bundle, context)

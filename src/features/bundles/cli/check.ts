@@ -1,3 +1,5 @@
+/** Implements `muster bundle check`. */
+
 import { createHash } from 'node:crypto'
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
@@ -7,16 +9,18 @@ import { readBundle } from '../read.ts'
 import { bundleBytes, bundleTable } from './bundle-text.ts'
 
 const HELP = `
-Exit codes: 0 the bundle is intact, 1 it is not, 2 wrong usage. With --json {"ok": true, "bundle"}.
+Exit codes: 0 the bundle is intact, 1 the bundle is damaged, 2 usage error. JSON output: {"ok": true, "bundle"}.
 
 Example:
   muster bundle check /media/stick/shop-12-v1.33.10+k3s1.tar`
 
 export function addBundleCheck(bundle: Command, context: Context): void {
   withJson(bundle.command('check'))
-    .argument('<file>', 'made by `muster bundle make`')
-    .summary('verify a bundle, and show what is in it')
-    .description('Verifies the checksum of everything in a bundle, and lists it. Needs no daemon.')
+    .argument('<file>', 'a bundle from `muster bundle make`')
+    .summary('verify a bundle and list its contents')
+    .description(
+      'Verifies the checksums in a bundle and lists its contents. The daemon does not need to be running.',
+    )
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption) => check(file, options, context))
 }

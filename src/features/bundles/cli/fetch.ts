@@ -1,3 +1,5 @@
+/** Implements `muster bundle fetch`. */
+
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rename, rm, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
@@ -18,10 +20,10 @@ import { sha256Of } from '../../../host/base/files/checksum.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
 
 const HELP = `
-This is how sites without internet update muster itself, on one machine after another: \`muster bundle load\` prints the
-whole command. On the machine that loaded the bundle, the name is enough.
+Use this command to update muster at a site without internet access, one machine at a time. \`muster bundle load\`
+prints the full command line. On the machine that loaded the bundle, you can omit the digest.
 
-Exit codes: 0 fine, 1 no machine has it, or it cannot be written, 2 wrong usage, 3 no daemon answers. With --json {"file"}.
+Exit codes: 0 success, 1 no machine has the file, or it cannot be written, 2 usage error, 3 daemon unreachable. JSON output: {"file"}.
 
 Example:
   sudo muster bundle fetch muster-0.3.0-linux-x64.tar.gz@sha256:9f86d081…`
@@ -34,8 +36,13 @@ export function addBundleFetch(bundle: Command, context: Context): void {
   withSocket(withJson(bundle.command('fetch')))
     .argument('<name>', 'a file in a bundle, with @sha256:DIGEST if another machine loaded it')
     .summary('get a file from a bundle that any machine has loaded')
-    .description('Gets a file of a bundle from whichever machine has it, and saves it in this folder.')
-    .option('-o, --output <file>', 'the file to write (default: its name in the bundle, in this folder)')
+    .description(
+      'Fetches a bundled file from any machine that has it, and saves it in the current directory.',
+    )
+    .option(
+      '-o, --output <file>',
+      'the file to write (default: its name in the bundle, in the current directory)',
+    )
     .addHelpText('after', HELP)
     .action((word: string, options: Options) => fetchFile(word, options, context))
 }
@@ -52,7 +59,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   const file = resolve(options.output ?? name)
   const there = await checksumOf(file)
   if (there === null) await download({ name, sha256 }, file, context, options)
-  // People repeat the whole line if the installation after this command failed.
+  // Accept an identical existing file, because users rerun the whole command line after a failed installation.
   else if (there !== sha256)
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -63,7 +70,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   else context.print(plain(file))
 }
 
-/** Null if there is no such file; empty if it cannot be read. */
+/** Returns the file's checksum, null if the file does not exist, or an empty string if it is unreadable. */
 async function checksumOf(path: string): Promise<string | null> {
   try {
     return await sha256Of(path)

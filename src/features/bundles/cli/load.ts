@@ -1,3 +1,5 @@
+/** Implements `muster bundle load`. */
+
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import {
@@ -15,14 +17,14 @@ import type { BundleManifest } from '../manifest.ts'
 import { bundleTable, updateCommands, upgradeCommands } from './bundle-text.ts'
 
 const HELP = `
-Run it on any one machine, before or after the cluster is formed. All others get everything from there, also those that
-join later. Once it is loaded, you no longer need the file. The contents of the last two bundles stay on that machine.
+Run this command on any one machine, before or after the cluster has formed. All other machines, including those that
+join later, download the contents from that machine. It keeps the contents of the last two bundles, so you can delete
+the file afterwards.
 
-Checksums are verified first. Before there is a cluster, muster refuses a bundle that lacks something that the machine's
-configuration names.
+Checksums are verified first. Before the cluster has formed, muster also rejects a bundle that lacks a file required by
+the machine's configuration.
 
-Exit codes: 0 fine, 1 the bundle is damaged or not for this site, or the disk is full, 2 wrong usage, 3 no daemon
-answers. With --json {"ok": true, "bundle"}.
+Exit codes: 0 success, 1 the bundle is damaged or not for this site, or the disk is full, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true, "bundle"}.
 
 Examples:
   sudo muster bundle load /media/stick/shop-12-v1.33.10+k3s1.tar
@@ -31,9 +33,9 @@ Examples:
 
 export function addBundleLoad(bundle: Command, context: Context): void {
   withSocket(withJson(bundle.command('load')))
-    .argument('<file>', 'made by `muster bundle make`, on this machine or on a stick')
-    .summary('store a bundle on this machine, for all machines')
-    .description('Stores a bundle on this machine, from where all machines of the cluster get it.')
+    .argument('<file>', 'the local path of a bundle from `muster bundle make`')
+    .summary('load a bundle and share it with all machines')
+    .description('Stores a bundle on this machine, which serves its contents to the whole cluster.')
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption & SocketOption) => load(file, options, context))
 }
@@ -55,7 +57,7 @@ function nextSteps(bundle: BundleManifest, { cluster, distribution }: StatusDocu
   const systems = upgradeCommands(bundle)
   const updates = updateCommands(bundle)
   return [
-    'All machines get it from this one.',
+    'The other machines download these files from this machine.',
     ...(isNext && bundle.files.some(({ what }) => what === 'program')
       ? [
           plain(`To upgrade to ${kind} ${version}, with the configuration that the bundle was made from:`),

@@ -1,3 +1,5 @@
+/** Implements `muster bundle make`. */
+
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { type Context, collectValues, type JsonOption, withJson } from '../../../cli/framework/context.ts'
@@ -25,19 +27,21 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-Give it the configuration file of the machines. The bundle contains what that names: k3s or k0s (distribution.version and
-download), or a release of etcd (distribution.download), and archives of container images (distribution.images). It also
-contains muster itself: its packages, if they are beside the configuration or in a folder of --from, or else the muster that
-is installed here. If the configuration names no download, --k3s adds the official release that the machines would download:
-that of distribution.version, else the one that this muster was tested with.
+Pass the cluster's configuration file. The bundle contains the downloads that the file refers to: k3s or k0s
+(distribution.version and distribution.download) or etcd (distribution.download), and container image archives
+(distribution.images). If no download is configured, --k3s adds the official k3s release: distribution.version if set,
+and otherwise the version that this muster was tested with.
 
-Add operating systems with --os, as for \`muster upgrade\`: ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file
-on this computer.
+The bundle also contains muster itself. The command uses the packages next to the configuration file or in a --from
+directory, and otherwise the muster that is installed on this computer.
 
-The bundle is a tar archive; its first entry lists the others. Making it takes disk space of twice its size, and three
-times the size of what comes from docker://. If it is interrupted, run the same command again: it continues.
+Add operating system images with --os, in the same formats as for \`muster upgrade\`: URL@sha256:DIGEST,
+docker://REGISTRY/NAME:TAG, or a local file.
 
-Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or configuration. With --json {"file",
+A bundle is a tar archive whose first entry is an index. Creating it needs free disk space of twice its size, and three
+times the size of any docker:// images. If the command is interrupted, run it again to resume.
+
+Exit codes: 0 success, 1 a required file or program is missing or the disk is full, 2 usage or configuration error. JSON output: {"file",
 "bundle", "remarks"}.
 
 Examples:
@@ -48,10 +52,7 @@ Examples:
 
 export function addBundleMake(bundle: Command, context: Context): void {
   withJson(bundle.command('make'))
-    .argument(
-      '[config...]',
-      'files to read (default: $MUSTER_CONFIG, else the places that `muster up` reads)',
-    )
+    .argument('[config...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .summary('download what a cluster needs into one file')
     .description('Downloads everything that machines without internet need, into one file.')
     .option('--k3s', 'include the official release of k3s, if the configuration names no download')
@@ -68,7 +69,7 @@ export function addBundleMake(bundle: Command, context: Context): void {
     )
     .option(
       '-o, --output <file>',
-      'the file to write (default: named after network and version, in this folder)',
+      'the file to write (default: named after network and version, in the current directory)',
     )
     .addHelpText('after', HELP)
     .action((files: string[], options: Options) => make(files, options, context))
@@ -136,10 +137,10 @@ async function make(files: readonly string[], options: Options, context: Context
   context.print(bundleTable(bundle).join('\n'))
   context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
   if (bundleBytes(bundle) > FAT_MAX)
-    remark('This file is too large for a stick with FAT32: format the stick with exFAT or ext4.')
+    remark('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
 }
 
-/** FAT32 takes files up to 4 GiB, and new sticks have it. */
+/** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */
 const FAT_MAX = 4 * 1024 ** 3 - 1024 ** 2
 
 const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
@@ -166,7 +167,7 @@ function partsToBundle(
     if (part !== null) return part
     throw new UsageError(
       `--os ${JSON.stringify(word)} is not an image`,
-      'write ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
+      'write URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
     )
   })
   const all = [...named.parts, ...systems, ...muster.parts]

@@ -1,9 +1,12 @@
+/** Implements `muster disk`, which checks and unlocks encrypted disks. */
+
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
 import { EXIT } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { ask } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { readLine } from '../../../cli/terminal/stdin.ts'
@@ -18,17 +21,18 @@ import {
 import { checkDisk, formatDisk, openByRecoveryKey, unlockWithServers, waitingFacts } from '../unlock.ts'
 
 const MAPPED = `/dev/mapper/${MAPPED_NAME}`
-const LOOK_MS = 200
+const POLL_MS = 200
 
 const CHECK_HELP = `
-Exit codes: 0 it is protected and all of its keepers open it, 1 otherwise. With --json {"isProtected", "recoveryKey",
-"keepers": [{"name", "fault"}]}.`
+Exit codes: 0 the disk is protected and every unlock server can unlock it, 1 otherwise. JSON output: {"isProtected",
+"recoveryKey", "keepers": [{"name", "fault"}]}. "keepers" lists the unlock servers, and "fault" is an error or null.`
 
 const OPEN_HELP = `
-A machine that waits asks for the key by itself, on its screen and by SSH. This is for the recovery system, and for a disk in
-another computer, which needs cryptsetup and jose. It reads the key from its input. The data is then in ${MAPPED}.
+Use this command in the recovery system, or for a disk in another computer that has cryptsetup and jose. It reads the
+recovery key from stdin, and makes the data available as ${MAPPED}. You do not need it during a normal boot, because a
+locked machine prompts for the key on its console and over SSH.
 
-Exit codes: 0 done, 1 it failed. With --json {"ok": true}.
+Exit codes: 0 success, 1 failure. JSON output: {"ok": true}.
 
 Examples:
   muster disk open --test
@@ -41,28 +45,30 @@ interface OpenOptions extends JsonOption {
 export function addDisk(program: Command, context: Context): void {
   const disk = program
     .command('disk')
-    .summary('check or open an encrypted disk')
-    .description('Checks or opens this machine’s encrypted disk. See docs/encryption.md.')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .helpGroup(HELP_GROUPS.repair)
+    .summary('check or unlock an encrypted disk')
+    .description('Checks or unlocks this machine’s encrypted disk. See docs/encryption.md.')
+    .usage('<command> [options]')
     .helpCommand(false)
   withJson(disk.command('check'))
-    .summary('try who opens this machine’s disk')
-    .description('Tries each keeper of this machine’s disk, as a boot would.')
+    .summary('test the unlock servers of this machine’s disk')
+    .description('Tests whether each unlock server can unlock this machine’s disk, as it would during boot.')
     .addHelpText('after', CHECK_HELP)
     .action((options: JsonOption) => check(options, context))
   withJson(disk.command('open'))
     .argument('[device]', 'the partition "persistent" (default: this machine’s)')
-    .summary('open a disk with the recovery key')
-    .description('Opens an encrypted disk with the recovery key.')
-    .option('--test', 'only try the key')
+    .summary('unlock a disk with the recovery key')
+    .description('Unlocks an encrypted disk with the recovery key.')
+    .option('--test', 'verify the key without unlocking the disk')
     .addHelpText('after', OPEN_HELP)
     .action((device: string | undefined, options: OpenOptions) => open(device, options, context))
   disk
     .command('wait', { hidden: true })
-    .summary('wait until a keeper has opened the disk')
-    .description('Encrypts a new disk, and waits until the disk is open. muster-disk.service runs it.')
-    .option('--seconds <number>', 'give up after this time, also with exit code 0')
+    .summary('wait until an unlock server has unlocked the disk')
+    .description(
+      'Encrypts the disk if it is new, and waits until it is unlocked. muster-disk.service runs this command.',
+    )
+    .option('--seconds <number>', 'stop waiting after this many seconds, and still exit with 0')
     .action(({ seconds }: { readonly seconds?: string }) =>
       wait(Number(seconds ?? Number.POSITIVE_INFINITY), context),
     )
@@ -84,10 +90,10 @@ async function check({ json }: JsonOption, { io, print, printJson, end }: Contex
   if (!isProtected || keepers.length === 0 || keepers.some(({ fault }) => fault !== null)) end(EXIT.failed)
   if (json) return printJson(found)
   print(
-    `${isProtected ? 'protected' : 'not yet protected: it opens by itself'}; its recovery key is ${recoveryKey}`,
+    `${isProtected ? 'protected' : 'not yet protected: it unlocks itself'}; its recovery key is ${recoveryKey}`,
   )
   for (const { name, fault } of keepers)
-    print(plain(fault === null ? `${name} opens it` : `${name}: ${fault}`))
+    print(plain(fault === null ? `${name} unlocks it` : `${name}: ${fault}`))
 }
 
 async function open(named: string | undefined, { test, json }: OpenOptions, context: Context): Promise<void> {
@@ -98,7 +104,7 @@ async function open(named: string | undefined, { test, json }: OpenOptions, cont
     : readLine(io.stdin, (line) => line.trim() !== ''))
   await openByRecoveryKey(device, typed, test ? null : MAPPED_NAME)
   if (json) context.printJson({ ok: true })
-  else context.print(test ? 'this key opens the disk' : 'the disk is open')
+  else context.print(test ? 'this key unlocks the disk' : 'the disk is unlocked')
 }
 
 async function wait(seconds: number, { print }: Context): Promise<void> {
@@ -106,18 +112,18 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
   if (existsSync(places.isNew) && existsSync(places.shut)) await formatDisk(places)
   const { keepers, recoveryKey, addresses } = await waitingFacts(places)
   const ended = new AbortController()
-  const tell = async (): Promise<void> => {
+  const showPrompt = async (): Promise<void> => {
     const endMs = performance.now() + seconds * 1_000
-    // The recovery key opens it from another process.
+    // Poll for the mapped device, because another process may unlock the disk with the recovery key.
     for (
       let shown = '';
       !existsSync(MAPPED) && performance.now() < endMs && !ended.signal.aborted;
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     ) {
       const text = [
-        `The disk of ${hostname()} is shut. ${keepers.length === 0 ? 'It has no keeper' : `It waits for ${keepers.join(' or ')}`}.`,
-        `Its addresses: ${addresses().join(' ') || 'none, is the cable in?'}`,
-        `To open it yourself, type the recovery key ${recoveryKey} here or in \`ssh root@ADDRESS\`, and press Enter. It is not shown.`,
+        `The disk of ${hostname()} is locked. ${keepers.length === 0 ? 'It has no unlock server' : `It waits for ${keepers.join(' or ')}`}.`,
+        `Its addresses: ${addresses().join(' ') || 'none; check the network cable'}`,
+        `To unlock it yourself, type the recovery key ${recoveryKey} here or in \`ssh root@ADDRESS\`, and press Enter. The input is hidden.`,
       ]
         .flatMap((line) => wrapped('', plain(line), SCREEN_COLUMNS))
         .join('\n')
@@ -126,5 +132,8 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
     }
   }
   const end = (): void => ended.abort()
-  await Promise.all([tell().finally(end), unlockWithServers(places, MAPPED_NAME, ended.signal)]).finally(end)
+  await Promise.all([
+    showPrompt().finally(end),
+    unlockWithServers(places, MAPPED_NAME, ended.signal),
+  ]).finally(end)
 }

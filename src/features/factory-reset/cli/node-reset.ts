@@ -1,4 +1,4 @@
-/** `muster node reset`: has the machine prepare, then removes it. host/os/factory-reset does the rest there. */
+/** Implements `muster node reset`: prepares the machine and removes it. The machine then erases its own data. */
 
 import { randomBytes } from 'node:crypto'
 import type { Command as CliCommand } from 'commander'
@@ -27,11 +27,12 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { FACTORY_RESET_ROUTES } from '../api.ts'
 
 const HELP = `
-The machine leaves the cluster as with \`muster node remove\`: a server only while the others are a healthy majority. Then it
-reboots, ERASES ITS DATA with all volumes and backups on it, and joins as a new agent. It keeps its system and its
-cloud-config. You see its volumes first, and are asked.
+The machine leaves the cluster as with \`muster node remove\`. A server can leave only while the other servers form a
+healthy majority. The machine then reboots, ERASES ITS DATA including all volumes and backups, and joins as a new agent.
+Its operating system and cloud-config are kept. The command lists the affected volumes and asks for confirmation first.
 
-This works with muster's own image and with Kairos. For a machine that does not answer, choose the reset in its boot menu.
+Factory reset works with muster's own image and with Kairos. To reset an unreachable machine, select the reset entry in
+its boot menu.
 ${COMMAND_HELP}
 
 Example:
@@ -39,9 +40,11 @@ Example:
 
 export function addNodeReset(node: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(node.command('reset')))
-    .summary('erase a machine’s data, and let it join as a new one')
-    .description('A factory reset: the machine leaves the cluster, erases its data, and joins as a new one.')
-    .argument('<node>', 'its name, or the beginning of its ID')
+    .summary('factory-reset a machine, which then rejoins as a new node')
+    .description(
+      'Performs a factory reset: the machine leaves the cluster, erases its data, and joins as a new node.',
+    )
+    .argument('<node>', 'a machine name or ID prefix')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .addHelpText('after', HELP)
     .action((word: string, options: CommandOptions) => reset(word, options, context))
@@ -70,10 +73,10 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   if (options.yes === true) for (const line of effects) context.remark(line)
   else {
     const question = [
-      `${name} (${role}) leaves the cluster for good, and ALL ITS DATA IS ERASED, with the backups on it. Then it joins as a new agent.`,
+      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, with the backups on it. Then it joins as a new agent.`,
       ...(way === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
       ...(role === 'server' && servers <= 3
-        ? ['Until another machine is a server, the cluster survives no failure.']
+        ? ['Until another machine is a server, the cluster cannot tolerate a server failure.']
         : []),
       ...effects,
     ]
@@ -100,7 +103,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
 
 function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
   const members = nodes.filter(({ role }) => role !== 'pending')
-  // A name wins over the beginning of an ID.
+  // An exact name takes precedence over an ID prefix.
   const exact = members.filter(({ name }) => name === word)
   const [machine, ...others] = exact.length > 0 ? exact : machinesNamed(word, members)
   if (machine !== undefined && others.length === 0) return machine

@@ -1,4 +1,4 @@
-/** `muster shutdown`: powers off the whole cluster, and tells how far that is for as long as its server is on. */
+/** Implements `muster shutdown`, which powers off the cluster and shows progress until the server goes down. */
 
 import type { Command as CliCommand } from 'commander'
 import {
@@ -9,6 +9,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
@@ -24,26 +25,31 @@ interface Options extends CommandOptions {
 }
 
 const HELP = `
-It stops the apps, powers off the agents, makes a backup if there is time, and powers off the servers. It needs neither a
-leader nor a quorum. Once begun it cannot be called off, also not by Ctrl-C. Afterwards power the machines on in any
-order: the apps start by themselves. Run it on a server, or with --cluster and an operator's key.
+The command stops the apps, powers off the agents, takes a backup if there is time, and powers off the servers. It needs
+neither a leader nor quorum. Run it on a server, or with --cluster and an operator key.
 
-Exit codes: 0 all machines that were on are powering off, 1 some stay on, it was refused, or you said no, 2 wrong usage,
-3 no daemon answers. With --json {"ok", "stage", "remarks", "machines"}.
+A shutdown cannot be cancelled once it has started, even with Ctrl-C. Afterwards, power on the machines in any order.
+The apps start automatically.
+
+Exit codes: 0 all running machines are powering off, 1 rejected, cancelled or some machines stay on, 2 usage error,
+3 daemon unreachable. JSON output: {"ok", "stage", "remarks", "machines"}.
 
 Examples:
   muster shutdown
   muster shutdown --yes --timeout 2m --why "UPS battery low"
   muster --cluster shop-12 shutdown`
 
-/** For a server that lost its power without closing the connection. */
+/** The grace period after the timeout, in case the server loses power without closing the connection. */
 const LATE_MS = 5_000
 
 export function addShutdown(program: CliCommand, context: Context): void {
   withYesOption(withSocket(withJson(program.command('shutdown'))))
-    .summary('power off the whole cluster, in order')
-    .description('Powers off all machines of the cluster, for a UPS or a move.')
-    .option('--timeout <duration>', 'by when all machines must be off, from 10s to 1h', '5m')
+    .helpGroup(HELP_GROUPS.cluster)
+    .summary('power off the whole cluster gracefully')
+    .description(
+      'Powers off all machines gracefully, for example when a UPS runs low or before you move them.',
+    )
+    .option('--timeout <duration>', 'the time within which all machines must be off, from 10s to 1h', '5m')
     .option('--why <text>', 'the reason, for the status and the logs')
     .addHelpText('after', HELP)
     .action((options: Options) => shutDown(options, context))
@@ -76,8 +82,8 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   if (last === null || !hasReached(last.stage, 'servers'))
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      'the server stopped answering before the shutdown was through',
-      'machines that have the order go on by themselves; to be sure, run the command again on another server',
+      'the server stopped answering before the shutdown was complete',
+      'machines that received the request continue to shut down; to be sure, run the command again on another server',
     )
   const staying = stayingLines(last)
   if (options.json) context.printJson({ ok: staying.length === 0, ...last })
@@ -89,17 +95,19 @@ const POWER_ON = 'to start the cluster again, power its machines on in any order
 
 function questionOf({ cluster, nodes, act, turns }: StatusDocument, timeout: string): string {
   const members = nodes.filter(({ role }) => role !== 'pending')
-  const silent = members.flatMap(({ name, alive }) => (alive ? [] : name))
-  const busy = [act, ...turns].flatMap((turn) => turn?.node ?? [])
+  const unreachable = members.flatMap(({ name, alive }) => (alive ? [] : name))
+  const busy = [act, ...turns].flatMap((lock) => lock?.node ?? [])
   return [
     `This stops all apps of ${cluster.network}, and powers off ${joinNames(members.map(({ name }) => name))} within ${timeout}.`,
-    'muster cannot power them on again: somebody has to, or the power has to go and come back.',
-    ...(silent.length > 0 ? [`Silent now, and so perhaps left on: ${joinNames(silent)}.`] : []),
-    ...(busy.length > 0 ? [`A change is under way on ${joinNames(busy)}, and is cut short.`] : []),
+    'muster cannot power them on again: that takes the power button or a power cycle.',
+    ...(unreachable.length > 0
+      ? [`These machines are unreachable and may stay on: ${joinNames(unreachable)}.`]
+      : []),
+    ...(busy.length > 0 ? [`A change is under way on ${joinNames(busy)}, and will be interrupted.`] : []),
   ].join('\n')
 }
 
-/** All that has happened so far. */
+/** Returns a line for each shutdown step that has happened so far. */
 function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
   const powering = (role: string): string[] => {
     const names = machines.flatMap((machine) =>
@@ -108,7 +116,7 @@ function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
     return names.length === 0 ? [] : [`powering off the ${role}s: ${joinNames(names)}`]
   }
   return [
-    'shutting down; this goes on even if you leave',
+    'shutting down; this continues even if you disconnect',
     ...(remarks.apps === null ? [] : [remarks.apps]),
     ...(hasReached(stage, 'agents') ? powering('agent') : []),
     ...(remarks.backup === null ? [] : [remarks.backup]),
@@ -120,7 +128,7 @@ const stayingLines = ({ machines }: ShutdownProgress): string[] =>
   machines.flatMap(({ name, state, why }) => {
     const reasons: Partial<Record<typeof state, string | null>> = {
       older: 'it runs an older muster',
-      on: 'it did not take the order in time',
+      on: 'it did not accept the request in time',
       stays: why,
     }
     return state in reasons ? `${name} stays on (${reasons[state]}): power it off yourself` : []
