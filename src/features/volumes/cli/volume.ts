@@ -1,4 +1,5 @@
 /** Registers the `muster volume` commands. */
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { addVolumeList } from './list.ts'
@@ -14,8 +15,8 @@ Run these commands on a server, or with --cluster.`
 export function addVolume(program: Command, context: Context): Command {
   const volume = program
     .command('volume')
-    .usage('<verb> [options]')
-    .commandsGroup('Verbs:')
+    .usage('<command> [options]')
+    .helpGroup(HELP_GROUPS.apps)
     .helpCommand(false)
     .summary('back up the data of apps, restore it, and move it')
     .description('Manages the backups of local persistent volumes.')
