@@ -138,7 +138,7 @@ export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/<size>/, ['1G']],
   [/<arch>/, [ARCHITECTURE]],
   [/<stage>/, ['meshing', 'ready']],
-  [/<verb>/, ['status', 'config']],
+  [/<topic>/, ['status', 'config']],
   [/<text>/, ['because', 'naïve "quoted" $words']],
   [/^image (serve|stick) <image>/, ['made', `${HOME}/made.out`]],
   [/<(system|image)>/, [`docker://${ORIGIN}/system:1`, `${url('hook')}@sha256:${checksum('hook')}`]],

@@ -23,7 +23,7 @@ export function hintsFor(view: LabView, isStalled: boolean): Cure[] {
   const cures = [
     ...waiting.map(({ id }) => ['node', 'approve', id]),
     ...(isStalled && waiting.length > 0 ? [['config', 'unset', '--yes', 'max_nodes']] : []),
-    ...(isStalled && act !== null ? [['act', 'break', '--yes', String(act.attempt)]] : []),
+    ...(isStalled && act !== null ? [['lock', 'break', '--yes', String(act.attempt)]] : []),
     ...[rollout, beside].filter(isOpen).flatMap(({ kind, state }) => {
       // These machines have no slots for an image, and nobody needs the command.
       if (kind === 'os') return [['rollout', 'abort']]

@@ -130,7 +130,7 @@ it('waits for ever in its boot: the deadline ends that, and recovery stays, with
   expect(screen).toMatch(/this machine is in recovery.*muster boot restore/)
   expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
   expect(await person.run(STATUS)).toContain('this machine is in recovery')
-  expect(await person.run('muster boot restore --yes')).toContain('the active system is written anew')
+  expect(await person.run('muster boot restore --yes')).toContain('the active system was reinstalled')
 })
 
 it('loses both partitions for good: recovery says so, and the cloud-config’s account logs in', async () => {

@@ -3,9 +3,10 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
-describe('a verb that does not exist', () => {
+describe('a command that does not exist', () => {
   it.each([
     ['statsu', 'did you mean status?'],
     ['Status', 'did you mean status?'],
@@ -13,31 +14,31 @@ describe('a verb that does not exist', () => {
     ['install', 'did you mean `muster up`?'],
     ['uninstall', 'did you mean `muster reset`?'],
     ['approve', 'did you mean `muster node approve`?'],
-    ['get', 'the verbs are up, status'],
+    ['get', 'the commands are up, status'],
     [
       'constructor',
-      'the verbs are up, status, top, page, doctor, token, config, app, node, act, rollout, upgrade',
+      'the commands are up, status, top, doctor, token, config, node, run, lock, rollout, upgrade',
     ],
-    ['weather', 'the verbs are'],
-  ])('%s ends with 2 and names those that do', async (verb, words) => {
-    for (const argv of [[verb], [verb, '--image', 'x'], [verb, 'list']]) {
+    ['weather', 'the commands are'],
+  ])('%s ends with 2 and names those that do', async (command, words) => {
+    for (const argv of [[command], [command, '--image', 'x'], [command, 'list']]) {
       const { code, stdout, stderr } = await run(argv)
       expect([code, stdout]).toEqual([2, ''])
-      expect(stderr).toContain(`unknown verb ${verb}`)
+      expect(stderr).toContain(`unknown command ${command}`)
       expect(stderr).toContain(words)
     }
   })
 
   it.each([
-    [['token', 'renew'], 'unknown verb token renew', 'new, inspect, pin'],
-    [['token', 'pinn'], 'unknown verb token pinn', 'did you mean pin?'],
-    [['token', 'create'], 'unknown verb token create', 'did you mean new?'],
-    [['snapshot', 'create'], 'unknown verb snapshot create', 'did you mean save?'],
-    [['node', 'delete'], 'unknown verb node delete', 'did you mean remove?'],
-    [['config', 'show'], 'unknown verb config show', 'did you mean print?'],
-    [['node', 'aprove'], 'unknown verb node aprove', 'did you mean approve?'],
-    [['act', 'start'], 'unknown verb act start', 'list, run, output, break'],
-    [['rollout', 'stop'], 'unknown verb rollout stop', 'status, pause, resume, abort, rollback'],
+    [['token', 'renew'], 'unknown command token renew', 'new, inspect, pin'],
+    [['token', 'pinn'], 'unknown command token pinn', 'did you mean pin?'],
+    [['token', 'create'], 'unknown command token create', 'did you mean new?'],
+    [['snapshot', 'create'], 'unknown command snapshot create', 'did you mean save?'],
+    [['node', 'delete'], 'unknown command node delete', 'did you mean remove?'],
+    [['config', 'show'], 'unknown command config show', 'did you mean print?'],
+    [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],
+    [['lock', 'start'], 'unknown command lock start', 'list, break'],
+    [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
   ])('%j likewise', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)
     expect(code).toBe(2)
@@ -49,18 +50,18 @@ describe('a verb that does not exist', () => {
     const ran = await run(['install', '--json'])
     expect(ran.code).toBe(2)
     expect(documentOf(ran)).toEqual({
-      error: { code: 'MUSTER_E_USAGE', message: 'unknown verb install', hint: expect.any(String) },
+      error: { code: 'MUSTER_E_USAGE', message: 'unknown command install', hint: expect.any(String) },
     })
   })
 })
 
-describe('an option before its verb', () => {
+describe('an option before its command', () => {
   it.each([
-    [['--json', 'status'], '--json is before its verb', '`muster status --json`'],
-    [['node', '--yes', 'remove', 'rack-3'], '--yes is before its verb', '`muster node remove --yes`'],
+    [['--json', 'status'], '--json is before its command', '`muster status --json`'],
+    [['node', '--yes', 'remove', 'rack-3'], '--yes is before its command', '`muster node remove --yes`'],
     [
       ['--socket=/run/x', 'node', 'list'],
-      '--socket=/run/x is before its verb',
+      '--socket=/run/x is before its command',
       '`muster node list --socket <path>`',
     ],
   ])('%j ends with 2 and shows its place', async (argv, message, hint) => {
@@ -81,16 +82,24 @@ describe('an option before its verb', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('write --config shop-12.yaml')])
   })
 
-  it('is unknown where no verb has it', async () => {
+  it('is unknown where no command has it', async () => {
     expect((await run(['--jsn', 'status'])).stderr).toContain("unknown option '--jsn'")
   })
 })
 
 describe('help', () => {
-  it('is there for every verb, with exit codes, and ends with 0', async () => {
-    const verbs = ['up', 'status', 'token new', 'token inspect', 'token pin', 'config check', 'config print']
-    for (const verb of [
-      ...verbs,
+  it('is there for every command, with exit codes, and ends with 0', async () => {
+    const commands = [
+      'up',
+      'status',
+      'token new',
+      'token inspect',
+      'token pin',
+      'config check',
+      'config print',
+    ]
+    for (const command of [
+      ...commands,
       'operator new',
       'operator public',
       'kubeconfig',
@@ -99,29 +108,41 @@ describe('help', () => {
       'reset',
       '',
     ]) {
-      const { code, stdout, stderr } = await run([...verb.split(' ').filter((word) => word !== ''), '--help'])
-      expect([code, stderr], verb).toEqual([0, ''])
-      expect(stdout, verb).toContain(`Usage: muster ${verb}`.trimEnd())
-      expect(stdout, verb).toContain('Exit codes: 0')
-      expect(stdout, verb).not.toContain('(default: [])')
+      const { code, stdout, stderr } = await run([
+        ...command.split(' ').filter((word) => word !== ''),
+        '--help',
+      ])
+      expect([code, stderr], command).toEqual([0, ''])
+      expect(stdout, command).toContain(`Usage: muster ${command}`.trimEnd())
+      expect(stdout, command).toContain('Exit codes: 0')
+      expect(stdout, command).not.toContain('(default: [])')
     }
   })
 
-  it('is that of the verb which is named, however deep it is', async () => {
-    for (const verb of [['status'], ['node', 'promote'], ['token', 'new']])
-      expect((await run(['help', ...verb])).stdout).toBe((await run([...verb, '--help'])).stdout)
+  it('is that of the command which is named, however deep it is', async () => {
+    for (const command of [['status'], ['node', 'promote'], ['token', 'new']])
+      expect((await run(['help', ...command])).stdout).toBe((await run([...command, '--help'])).stdout)
     expect((await run(['help', 'node'])).stdout).toContain('Usage: muster node')
     const unknown = await run(['help', 'node', 'promot'])
     expect([unknown.code, unknown.stderr]).toEqual([2, expect.stringContaining('did you mean promote?')])
   })
 
-  it('names the ports to open, and the page on installing', async () => {
+  it('lists every command under a task heading, in a fixed order', async () => {
+    const { stdout } = await run(['help'])
+    expect(stdout.match(/^.*commands:$/gim)).toEqual(Object.values(HELP_GROUPS))
+  })
+
+  it('lists a subcommand that a feature adds to a base command', async () => {
+    expect((await run(['node', '--help'])).stdout).toMatch(/^ {2}list .*^ {2}reset /ms)
+  })
+
+  it('names the ports to open, and the installation guide', async () => {
     const { stdout } = await run(['--help'])
     for (const wanted of ['7946/tcp', '51871/udp', '5353/udp', 'muster0', 'docs/installing.md'])
       expect(stdout).toContain(wanted)
   })
 
-  it('is shown on stderr, with 2, where the verb is missing', async () => {
+  it('is shown on stderr, with 2, where the command is missing', async () => {
     for (const argv of [[], ['token'], ['config']]) {
       const { code, stdout, stderr } = await run(argv)
       expect([code, stdout]).toEqual([2, ''])

@@ -107,7 +107,7 @@ describe('disk_encryption', () => {
       'only in muster’s own system',
     )
     expect((await run(['image', 'build', saved(''), '--recovery-key', files.path('key')])).stderr).toContain(
-      'asks for none',
+      'does not enable encryption',
     )
   })
 })

@@ -135,7 +135,7 @@ it('says of a disk image that is not there just that', async () => {
 it.each(['a b', '52:54:00', ''])('--wipe %j names no machine', async (name) => {
   const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
   expect(ran.code).toBe(2)
-  expect(ran.stderr).toMatch(/is neither the address of a network card nor .* disk\n.*52:54:00:12:34:56/)
+  expect(ran.stderr).toMatch(/is neither a MAC address nor .* disk\n.*52:54:00:12:34:56/)
 })
 
 it.each([

@@ -35,7 +35,9 @@ beforeEach(async () => {
 
 it('names the slots that would drop out, and raises only after a yes', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
-  expect(stderr).toMatch(/from 15 to 16, for good.*other slot of rack-2 may.*recovery system of rack-1 may/s)
+  expect(stderr).toMatch(
+    /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
+  )
   expect([code, carriedOut()]).toEqual([1, []])
   expect((await muster('level raise')).code).toBe(2)
   await muster('level raise', 'y\n')
@@ -46,7 +48,7 @@ it('does not ask if the leader would refuse, or there is nothing to raise', asyn
   lab().daemon.answer = no('muster on rack-3 is too old', 'update it')
   expect(await muster('level raise', 'y\n')).toMatchObject({
     code: 1,
-    stderr: expect.not.stringContaining('for good'),
+    stderr: expect.not.stringContaining('cannot be undone'),
   })
   atLevel(16)
   expect(await muster('level raise')).toMatchObject({

@@ -39,31 +39,31 @@ const codeIn = (page: string): string =>
     .join('\n')
 
 const helps = new Map<string, Promise<string>>()
-/** Of a verb that does not exist: its group's help, or nothing. */
-function helpOf(verbs: readonly string[]): Promise<string> {
-  const key = verbs.join(' ')
-  const known = helps.get(key) ?? run([...verbs, '--help']).then(({ stdout }) => stdout)
+/** Of a command that does not exist: its group's help, or nothing. */
+function helpOf(commands: readonly string[]): Promise<string> {
+  const key = commands.join(' ')
+  const known = helps.get(key) ?? run([...commands, '--help']).then(({ stdout }) => stdout)
   helps.set(key, known)
   return known
 }
 
-/** @returns the unknown verb or flag; null if all exist */
+/** @returns the unknown command or flag; null if all exist */
 async function unknownIn(mention: string): Promise<string | null> {
-  // --cluster comes before the verb.
+  // --cluster comes before the command.
   const words =
     mention
       .replace(/^--cluster \S+ /, '')
       .split(' -- ')[0]
       ?.split(' ') ?? []
-  const verbs: string[] = []
+  const commands: string[] = []
   for (const word of words) {
-    const help = await helpOf(verbs)
-    if (!/^[a-z][a-z-]*$/.test(word) || !help.includes('\nVerbs:')) break
-    if (!(await helpOf([...verbs, word])).startsWith(`Usage: muster ${[...verbs, word].join(' ')} `))
+    const help = await helpOf(commands)
+    if (!/^[a-z][a-z-]*$/.test(word) || !/^(Commands|.* commands):$/m.test(help)) break
+    if (!(await helpOf([...commands, word])).startsWith(`Usage: muster ${[...commands, word].join(' ')} `))
       return word
-    verbs.push(word)
+    commands.push(word)
   }
-  const help = await helpOf(verbs)
+  const help = await helpOf(commands)
   // These take arguments of k3s as values.
   const own = words.findIndex((word) => /^distribution\.(agent\.)?args$/.test(word))
   const flags = (own < 0 ? words : words.toSpliced(own + 1, 1)).flatMap(

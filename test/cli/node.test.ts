@@ -171,14 +171,14 @@ describe('acts', () => {
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
     const { code, stderr } = await run(at('act', 'break', '--yes'))
     expect(code).toBe(2)
-    expect(stderr).toContain('give the number of the one')
+    expect(stderr).toContain('give the number of the lock')
     expect((await run(at('act', 'break', '7', '--yes'))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
   })
 
   it('says that there is none', async () => {
     await lab().start()
-    expect((await run(at('act', 'list'))).stdout).toBe('no act is under way\n')
+    expect((await run(at('act', 'list'))).stdout).toBe('no disruption lock is held\n')
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
 })

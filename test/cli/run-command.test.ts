@@ -176,7 +176,7 @@ describe('muster run', () => {
       },
     })
     expect(ran.code).toBe(130)
-    expect(ran.stderr).toContain('no act is held')
+    expect(ran.stderr).toContain('no lock is held')
     expect(daemon.errands.at(-1)).toEqual({ cancelled: 7 })
     expect(noted).toThrow()
   })
@@ -243,7 +243,7 @@ describe('muster run', () => {
     const ran = await lockRun(script('exit 0'), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(0)
     expect(documentOf(ran)).toEqual({ act: 7, exitCode: 0, returned: false })
-    expect(ran.stderr).toContain('still holds act 7')
+    expect(ran.stderr).toContain('still holds lock 7')
   })
 
   it('needs a command and a daemon', async () => {
@@ -296,7 +296,7 @@ describe('muster lock list', () => {
     )
     daemon.current = { ...held, nodes }
     expect((await run(['act', 'list', '--socket', lab().socket])).stdout).toBe(
-      '7: run on rack-2 (silent for 61 s), for 65 s, requested by root@rack-2: kernel\n',
+      '7: run on rack-2 (unreachable for 61 s), for 65 s, requested by root@rack-2: kernel\n',
     )
   })
 })

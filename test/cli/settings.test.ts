@@ -345,7 +345,7 @@ describe('muster config apply', () => {
     const k0s = { ...settings, distribution: 'k0s', k3s: { ...plainKubernetes(), manifests } } as const
     const renamed = file(`, kind: k0s, manifests: [{name: shop-1-5, checksum: ${OTHER}}]`)
     const { stderr } = await config(['apply', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
-    expect(stderr).toContain('The manifest shop-1-4 goes, and k0s deletes its objects')
+    expect(stderr).toContain('The manifest shop-1-4 is removed, and k0s deletes its objects')
     expect(stderr).toContain('give that manifest `name: shop-1-4`')
     expect(stderr).not.toContain('restarts')
   })

@@ -68,7 +68,7 @@ describe('muster token new', () => {
 describe('muster token inspect', () => {
   const SHOWN = `network  shop-12
 expect   3
-pin      none: it may found a cluster, and joins any cluster of its network
+pin      none: it may form a cluster, and joins any cluster of its network
 version  1
 `
 

@@ -29,6 +29,9 @@ const run = async (shell: string, args: readonly string[]): Promise<string> => {
 const CASES: readonly [string, readonly string[]][] = [
   ['muster tok', ['token']],
   ['muster token r', ['rotate']],
+  ['muster dash', ['dashboard']],
+  ['muster lock b', ['break']],
+  ['muster node res', ['reset']],
   ['muster status --w', ['--wait', '--watch']],
   ['muster help kube', ['kubeconfig']],
   ['muster completion z', ['zsh']],
@@ -39,7 +42,7 @@ const CASES: readonly [string, readonly string[]][] = [
   ['muster token new --network tok', []],
 ]
 
-describe('a shell completes verbs, options, files and the names of machines', () => {
+describe('a shell completes commands, options, files and the names of machines', () => {
   it('bash', async () => {
     const script = `. ./bash
       COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1))

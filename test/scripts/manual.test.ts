@@ -3,16 +3,20 @@ import { describe, expect, it } from 'vitest'
 import { manualFiles, pageOf } from '../../scripts/manual.ts'
 
 describe('the manual pages', () => {
-  it('are there for the command and for each verb, of two words too', () => {
+  it('are there for the command and for each subcommand, of two words too', () => {
     const paths = manualFiles('/usr').map(({ path }) => path)
-    for (const name of ['muster', 'muster-status', 'muster-token-rotate'])
+    for (const name of ['muster', 'muster-status', 'muster-token-rotate', 'muster-run', 'muster-node-reset'])
       expect(paths).toContain(`share/man/man1/${name}.1.gz`)
   })
 
-  it('say what the help says', () => {
+  it('have a section for each group of commands', () => {
+    expect(pageOf('x', 'an example', 'Usage: x\n\nSetup commands:\n  up')).toContain('.SH SETUP COMMANDS\n')
+  })
+
+  it('contain the help text', () => {
     const page = manualFiles('/usr').find(({ path }) => path.endsWith('/muster-token-new.1.gz'))
     const text = gunzipSync(page?.bytes ?? '').toString()
-    expect(text).toContain('muster\\-token\\-new \\- make the token of a new network')
+    expect(text).toContain('muster\\-token\\-new \\- generate the token for a new network')
     expect(text).toContain('\\-\\-expect')
     expect(text.match(/^\.SH .*$/gm)).toEqual(
       expect.arrayContaining(['.SH SYNOPSIS', '.SH OPTIONS', '.SH EXAMPLES']),

@@ -103,13 +103,13 @@ it('a dry run changes nothing', async () => {
 
 it.each([
   ['which the manifest does not name', 'shop:3', () => saved(['shop:2'])],
-  ['would ask a registry', 'shop', () => saved(['shop:latest'])],
+  ['would still pull', 'shop', () => saved(['shop:latest'])],
   ['is for arm64, and the machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
   ['has an image without a name', 'shop:2', () => saved(null)],
   ['has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
-  ['is no archive of images', 'shop:2', async () => (await saved(['shop:2'])).subarray(0, 1_550)],
+  ['is not an image archive', 'shop:2', async () => (await saved(['shop:2'])).subarray(0, 1_550)],
   [
-    'is no archive of images',
+    'is not an image archive',
     'shop:2',
     async () => Buffer.from(`\ufeff${Buffer.from(await saved(['shop:2']))}`, 'utf16le'),
   ],

@@ -94,7 +94,7 @@ describe('muster app apply', () => {
       stdin: 'n\n',
     })
     expect(stderr.split('\n').slice(0, 4)).toEqual([
-      'The new text of shop lacks these objects. Kubernetes deletes them:',
+      'The new manifest of shop lacks these objects. Kubernetes deletes them:',
       '  Namespace shop, with everything in it, volumes too, although till uses it',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
       '  ConfigMap shop/old',
@@ -120,7 +120,7 @@ describe('muster app apply', () => {
   })
 
   it.for([
-    [false, 'this machine cannot have it applied again'],
+    [false, 'this machine cannot reapply it'],
     [true, 'still lacks ConfigMap shop/hours'],
   ] as const)('fails if a deleted object is not back (on a server: %s)', async ([isServer, words]) => {
     const strays = [{ object: hours, fate: 'deleted' }] as const
@@ -204,14 +204,14 @@ describe('a change of the settings', () => {
 
   it('warns of objects that a new text lacks', async () => {
     expect(await warnings('shop-1-4', 'k3s')).toEqual([
-      'The new text of shop-1-4 lacks these objects. Kubernetes deletes them:',
+      'The new manifest of shop-1-4 lacks these objects. Kubernetes deletes them:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
     ])
   })
 
   it('warns that k0s deletes an app whose name follows its version', async () => {
     expect(await warnings('shop-1-5', 'k0s')).toEqual([
-      'The manifest shop-1-4 goes, and k0s deletes its objects:',
+      'The manifest shop-1-4 is removed, and k0s deletes its objects:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
       '  ConfigMap shop/hours',
       'If shop-1-5 is its next version, give that manifest `name: shop-1-4`.',

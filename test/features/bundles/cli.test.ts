@@ -291,7 +291,7 @@ describe('muster bundle load', () => {
     await startMachine(config)
     const { code, stdout, stderr } = await load()
     expect(code, stderr).toBe(0)
-    expect(stdout).toContain('All machines get it from this one')
+    expect(stdout).toContain('download these files from this machine')
     // The machine's other needs say nothing of these files.
     await content?.keep([], 'os')
     await content?.keep([], 'distribution')

@@ -69,7 +69,7 @@ describe('muster shutdown', () => {
     lab().daemon.shutdownProgress = [progress('agents', 'going')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining('go on by themselves'),
+      stderr: expect.stringContaining('continue to shut down'),
     })
     lab().daemon.answer = no('only a server can shut the cluster down', 'run it on rack-1')
     expect(await type(['--yes'])).toMatchObject({

@@ -1,7 +1,8 @@
 /** Registers the `muster volume` commands. */
-import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
+
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addVolumeList } from './list.ts'
 import { addVolumeMove, addVolumeRestore } from './restore.ts'
 import { addVolumeSave } from './save.ts'

@@ -1,0 +1,49 @@
+import { describe, expect, it } from 'vitest'
+import { resolveAlias } from '../../src/cli/framework/argv.ts'
+import { useDaemon } from './daemon.ts'
+import { laptop, startMember } from './remote-member.ts'
+import { run } from './run.ts'
+
+const lab = useDaemon()
+
+describe.each([
+  ['act run', 'run'],
+  ['act list', 'lock list'],
+  ['act break', 'lock break'],
+  ['act output', 'rollout output'],
+  ['page', 'dashboard'],
+])('the released command `%s`', (former, current) => {
+  it.each([
+    `${former} --help`,
+    `help ${former}`,
+    `--cluster shop ${former} --help`,
+    `--cluster=shop ${former} --help`,
+    `${former.replace(/ |$/, ' --cluster shop$&')} --help`,
+  ])(`resolves to ${current} in: %s`, async (line) => {
+    expect(await run(line.split(' '))).toEqual({
+      code: 0,
+      stdout: expect.stringContaining(`Usage: muster ${current} [options]`),
+      stderr: '',
+    })
+  })
+
+  it('is listed in the help', async () => {
+    expect((await run(['help'])).stdout).toMatch(new RegExp(`^  ${former} +muster ${current}$`, 'm'))
+  })
+})
+
+it('does not treat a cluster name or an argument as an alias', () => {
+  for (const line of ['--cluster page status', 'logs act', 'run -- act run'])
+    expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
+})
+
+it('runs an alias against a remote cluster, whose name appears in the hints', async () => {
+  const { newKey, type } = laptop(lab().directory)
+  const key = await newKey('me.pem')
+  const member = await startMember()
+  member.lets({ operators: [key.id] })
+  await type(['context', 'add', 'shop', member.address, '--key', key.file, '--yes'])
+  expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toBe('no disruption lock is held\n')
+  const { stderr } = await type(['--cluster', 'shop', 'act', 'break', 'first'])
+  expect(stderr).toContain('`muster --cluster shop lock list`')
+})
