@@ -23,7 +23,7 @@ const binaryText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
 
 const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
-muster first backs up the datastore; the backup appears as before-change-TIME in \`muster snapshot list\`. It then
+The upgrade first backs up the datastore, as before-change-TIME in \`muster snapshot list\`. It then
 upgrades the servers one at a time, followed by the agents. The rollout halts at the first failure.
 
 A file must be on this machine, which distributes it to the others. If the cluster has several architectures, pass one

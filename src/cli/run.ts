@@ -45,7 +45,7 @@ const INTERRUPTED = 130
 const CHECK_FAILED = 123
 
 const HELP = `
-muster takes the disruption lock before it runs the command. It waits until no other server is down or about to go down,
+The node takes the disruption lock before the command runs. It waits until no other server is down or about to go down,
 and until a majority of the servers confirms that they are healthy without this node. Clusters with one or two servers
 need --accept-downtime. On an agent, you need an operator key (--key). You can safely cancel the wait with Ctrl-C.
 

@@ -76,7 +76,7 @@ step('the machines have all of their disks, and no failed unit', async () => {
   expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
   expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
   expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
-  expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] opens it){2}$/)
+  expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] unlocks it){2}$/)
 })
 
 step('no secret is on a raw disk', async () => {
@@ -105,7 +105,7 @@ step('all three open after a power cut, with new addresses', async () => {
 step('one alone stays shut and says for whom it waits, which is no failed boot', async () => {
   await cutAll()
   await a.powerOn()
-  await a.shows('The disk of a is shut. It waits for')
+  await a.shows('The disk of a is locked. It waits for')
   await a.shows(site.addressOf('a'))
   expect(await a.run('cat /run/initramfs/cos-state/boot_assessment')).not.toContain('muster_active')
   expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(/^(?!.*uid=).*this disk needs/s)
@@ -125,7 +125,7 @@ step(
     await site.person.order('node', 'revoke', 'c', '--yes')
     for (const box of [a, b]) await boundTo(1, box)
     await c.powerOn()
-    await c.shows('The disk of c is shut')
+    await c.shows('The disk of c is locked')
     await expect(c.run('muster disk check')).rejects.toThrow(/(\n[ab]: it does not answer on this LAN){2}/)
     await c.qemu.type(`${site.read('recovery-key')}\n`)
     await c.shows('login:')
@@ -141,7 +141,7 @@ step('the status says who could not start, and the recovery key opens that machi
   )
   await a.powerOn()
   await a.shows('It waits for b.')
-  expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain('the disk is open')
+  expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain('the disk is unlocked')
 })
 
 step(

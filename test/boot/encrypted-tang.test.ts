@@ -48,7 +48,7 @@ step('until its server answers the disk is not yet protected, and the status say
   await untilProblems('disk.unprotected.a')
   endTang = site.startTang()
   await untilProblems()
-  expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} opens it`)
+  expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} unlocks it`)
   await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
 })
 

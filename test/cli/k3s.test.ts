@@ -101,7 +101,7 @@ describe('muster k3s upgrade', () => {
 
   it('says which binary runs afterwards, and names the version for the history', async () => {
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
-    expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.* \/usr\/local\/bin\/k3s, stays/)
+    expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.* \/usr\/local\/bin\/k3s, is left unchanged/)
     expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
   })
 

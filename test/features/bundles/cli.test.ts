@@ -167,7 +167,7 @@ describe('muster bundle make', () => {
   it('takes files that a person has already, by their checksums', async () => {
     const config = configure({ images: [{ name: 'shop.tar', checksum: digestOf(IMAGES) }] })
     const without = await make(config)
-    expect(without).toMatchObject({ code: 1, stderr: expect.stringContaining('no address for shop.tar') })
+    expect(without).toMatchObject({ code: 1, stderr: expect.stringContaining('no URL for shop.tar') })
     const folder = join(lab().directory, 'downloads')
     mkdirSync(folder)
     writeFileSync(join(folder, 'k3s'), 'another version')

@@ -18,7 +18,7 @@ import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 import { EVENT_ROUTES } from '../api.ts'
 
 const HELP = `
-muster records an event when a rollout halts or finishes, quorum is lost or regained, a machine becomes unreachable or
+An event is recorded when a rollout halts or finishes, quorum is lost or regained, a machine becomes unreachable or
 returns, a server is replaced, or an error blocks a machine for several minutes. Servers also record when an app goes
 down or recovers. Each machine keeps its last 256 events. For more detail, use \`muster logs\`.
 

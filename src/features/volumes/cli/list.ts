@@ -20,7 +20,7 @@ const HELP = `
 A "consistent" backup has the files as they would be after a power failure. A "live" backup was made while the app was
 writing. Sizes are those of the backups. Volumes that muster cannot back up are listed below the table.
 
-Exit codes: 0 success, 1 failure, 2 wrong usage, 3 no daemon answers. With --json {"ok", "volumes": […], "unsaved": […]},
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […]},
 or for one claim {"ok", "backups": […], "silent": […]}.`
 
 export function addVolumeList(volume: Command, context: Context): void {

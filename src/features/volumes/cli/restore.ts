@@ -32,7 +32,7 @@ const HELP = `
 The volume's current data is set aside, not deleted. The job continues on the servers if you interrupt this command.
 After a power failure the servers complete or undo the job, and you can run the command again.
 
-Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output:
 {"ok": true, "message"}.
 
 Examples:`

@@ -15,7 +15,7 @@ import { accepted, followOrder } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
 
 const HELP = `
-Exit codes: 0 success, 1 the backup failed or has a problem, 2 wrong usage, 3 no daemon answers. With --json
+Exit codes: 0 success, 1 the backup failed or has a problem, 2 usage error, 3 daemon unreachable. JSON output:
 {"ok": true, "volume"}.`
 
 export function addVolumeSave(volume: Command, context: Context): void {
