@@ -87,7 +87,7 @@ describe('an operator', () => {
       const ran = await type([...words, ...wrong], { stdin: 'y\n', isInteractive: true })
       expect([ran.code, ran.stderr]).toEqual([expect.any(Number), expect.stringMatching(message)])
       expect(ran.code).not.toBe(0)
-      expect(ran.stdout + ran.stderr).not.toContain('may command the whole cluster')
+      expect(ran.stdout + ran.stderr).not.toContain('may manage the whole cluster')
     }
     expect(lab().daemon.orders).toEqual([])
   })

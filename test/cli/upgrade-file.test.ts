@@ -180,14 +180,14 @@ describe('muster --cluster NAME upgrade FILE', () => {
       if (offset > 0) await member.stop()
     }
     const cut = await computer.type([...UPGRADE, at('system.img'), '--yes'], { timeout: AbortSignal.abort() })
-    expect(cut).toMatchObject({ code: 1, stderr: expect.stringContaining('it goes on where it stopped') })
+    expect(cut).toMatchObject({ code: 1, stderr: expect.stringContaining('to resume the upload') })
     await stopDaemon()
     await startDaemon()
     await member.listenAgain()
     onPiece = async () => undefined
     offsets = []
     const { code, stderr } = await upgrade(at('system.img'), '--yes')
-    expect(stderr).toMatch(/\d+ MiB have arrived before/)
+    expect(stderr).toMatch(/\d+ MiB were already uploaded/)
     expect(code).toBe(0)
     expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_PIECE_BYTES)
   })
@@ -311,7 +311,7 @@ describe('with --with-config', () => {
   it('says first what changes, and sends the keys without the token, as `image extract` gives them to sign', async () => {
     const disk = await diskWith('users: [{name: anna, passwd: s3cret}]')
     const { stderr } = await upgrade(disk, '--with-config', '--yes')
-    expect(stderr).toMatch(/also what was edited there.*adds the account anna.*sent 0 MiB/s)
+    expect(stderr).toMatch(/including local edits.*adds the account anna.*sent 0 MiB/s)
     expect(stderr).not.toContain('s3cret')
     await computer.type(['image', 'extract', disk, join(work, 'signed.img'), '--with-config'])
     const sent = readFileSync(join(work, 'signed.img'))
@@ -324,10 +324,10 @@ describe('with --with-config', () => {
     [
       'a token in a packed file',
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),
-      'never travels',
+      'must not be uploaded',
     ],
     ['a disk of 0.2.0', async () => at('shop-12.img'), 'of this release'],
-    ['a container', async () => 'docker://registry.example.org/os:2', 'goes with a disk image'],
+    ['a container', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
   ])('refuses %s before it sends anything', async (_, image, words) => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)
     expect([offsets, targets()]).toEqual([[], []])

@@ -82,7 +82,7 @@ describe('muster dashboard in a browser', () => {
     await browser.press('Enter')
     await reach('revoke')
     await browser.press('Enter')
-    await browser.see(`${MARKUP} is shut out for ever, and from now on`)
+    await browser.see(`${MARKUP} is banned permanently, and from now on`)
     await reach('')
     await browser.type(`he wrote ${MARKUP}`)
     await browser.press('Enter')
@@ -120,7 +120,7 @@ describe('muster dashboard in a browser', () => {
     await browser.open(page.address())
     await browser.see('Machines')
     await browser.click('remove', '#machines')
-    await browser.see('leaves the cluster for good')
+    await browser.see('leaves the cluster permanently')
     const form = await browser.ask<string>('document.querySelector("form").outerHTML')
     const home = new URL(page.address())
     const other = createServer((_, answer) => {

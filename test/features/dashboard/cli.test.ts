@@ -39,8 +39,8 @@ describe('muster dashboard', () => {
 
   it.each([
     ['demote', 'rack-1 leaves the datastore and becomes an agent.'],
-    ['remove', 'rack-1 leaves the cluster for good.'],
-    ['revoke', 'rack-1 is shut out for ever, and from now on newcomers need `muster node approve`.'],
+    ['remove', 'rack-1 leaves the cluster permanently.'],
+    ['revoke', 'rack-1 is banned permanently, and from now on new machines need `muster node approve`.'],
   ])(
     'asks before %s what the command asks, and changes nothing before the answer',
     async (verb, question) => {
@@ -65,7 +65,7 @@ describe('muster dashboard', () => {
 
   it('asks for what an order lacks, and says a refusal as the command does', async () => {
     const { home, read, send } = await open()
-    expect(await read(`${home}do/node-replace?old=rack-1`)).toMatch(/new the new one.* Next/)
+    expect(await read(`${home}do/node-replace?old=rack-1`)).toMatch(/new the new node.* Next/)
     lab().daemon.answer = {
       ok: false,
       message: 'rack-9 is <i>not</i> known',

@@ -1,4 +1,5 @@
 /** Implements `muster dashboard`, which serves a private dashboard with action buttons on the loopback interface. */
+
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import type { Command } from 'commander'
@@ -10,6 +11,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { remoteClusterOf } from '../../../cli/sites/remote-cluster.ts'
@@ -40,6 +42,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addDashboard(program: Command, context: Context): void {
   withSocket(program.command('dashboard'))
+    .helpGroup(HELP_GROUPS.monitoring)
     .summary('open the cluster in your browser, with buttons for actions')
     .description('Serves a web dashboard for viewing and managing the cluster, until you press Ctrl-C.')
     .option('--port <number>', 'the TCP port to listen on at 127.0.0.1 (default: any free port)')
