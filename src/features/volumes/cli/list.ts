@@ -44,19 +44,32 @@ export function addVolumeList(volume: Command, context: Context): void {
 }
 
 function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
-  const row = ({ claim, machine, isAlive, isScheduled, backup, places, order }: ListedVolume): string[] => [
+  const row = ({
+    claim,
+    machine,
+    isAlive,
+    isScheduled,
+    backup,
+    places,
+    offSite,
+    order,
+  }: ListedVolume): string[] => [
     claim,
     isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
     `${backup === null ? 'none' : `${durationText(now - backup.at)} ago`}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : KIND_TEXT[backup.kind],
     places.join(', '),
+    offSite ? `${durationText(now - offSite.at)} ago` : offSite === null ? 'no' : '',
     order?.progress ?? '',
   ]
   return [
     ...(volumes.length === 0
       ? ['no claim has a local volume']
-      : table(['volume', 'machine', 'size', 'backup', 'copy', 'on', 'now'], volumes.map(row))),
+      : table(
+          ['volume', 'machine', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
+          volumes.map(row),
+        )),
     ...unsaved.map(({ name, why }) => `not saved: ${name}: ${why}`),
     ...volumes.flatMap(({ problems }) =>
       problems.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),

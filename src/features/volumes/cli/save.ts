@@ -14,6 +14,8 @@ import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followOrder } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
 
+type Options = JsonOption & SocketOption & { readonly acceptSize?: true }
+
 const HELP = `
 Exit codes: 0 success, 1 the backup failed or has a problem, 2 usage error, 3 daemon unreachable. JSON output:
 {"ok": true, "volume"}.`
@@ -23,13 +25,19 @@ export function addVolumeSave(volume: Command, context: Context): void {
     .argument('<claim>', CLAIM_HELP)
     .summary('back up a volume now')
     .description('Makes a backup of a volume, as the schedule would.')
+    .option(
+      '--accept-size',
+      'confirm that the volume has shrunk on purpose, so that restores default to this backup',
+    )
     .addHelpText('after', HELP)
-    .action((word: string, options: JsonOption & SocketOption) => save(parseClaim(word), options, context))
+    .action((word: string, options: Options) => save(parseClaim(word), options, context))
 }
 
-async function save(claim: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function save(claim: string, options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
-  const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
+  const { id } = accepted(
+    await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, acceptsSize: options.acceptSize }),
+  )
   const { message, volume } = await followOrder(client, claim, id, context)
   const {
     backup,
