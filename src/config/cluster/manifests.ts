@@ -1,7 +1,7 @@
 /** Reads `muster.distribution.manifests`. Other machines fetch local manifests from this machine. */
-import { createHash } from 'node:crypto'
 import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigLocation, shown } from '../config-error.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
@@ -62,12 +62,12 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
         hint,
       })
     const text = content ?? reading.text
-    const sha256 = sha256Of(text)
+    const sha256 = sha256Hex(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
     // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
-    if (wanted !== null && wanted !== sha256 && wanted !== sha256Of(own.bytes)) {
-      const message = `does not match: ${own.source} has the checksum ${sha256Of(own.bytes)}`
+    if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
+      const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
       const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
       bootstrapErrors.push({ ...at, message, hint })
       return []
@@ -112,5 +112,3 @@ interface ManifestBytes {
   readonly bytes: Uint8Array
   readonly source: string
 }
-
-const sha256Of = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex')

@@ -9,6 +9,7 @@ import {
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 import { argumentError, variableError } from '../cluster/argument-checks.ts'
 import { shown } from '../config-error.ts'
 import { externalDbError } from '../local/external-db.ts'
@@ -111,8 +112,7 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
   becomes,
   isIdle: ({ k3s }) => role(k3s) === null,
   fault: (value) => {
-    const isMap = typeof value === 'object' && value !== null && !Array.isArray(value)
-    if (!isMap || !Object.values(value).every((each) => each === null || isScalar(each)))
+    if (!isRecord(value) || !Object.values(value).every((each) => each === null || isScalar(each)))
       return `must be a map of strings, not ${shown(value)}`
     const texts = textsOf(value)
     if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'

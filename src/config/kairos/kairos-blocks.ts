@@ -1,5 +1,6 @@
 /** Merges the Kairos blocks of all files as Kairos does: maps by key, lists concatenated, later scalars winning. */
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 import {
   type ConfigIssue,
   type ConfigLocation,
@@ -111,15 +112,12 @@ function mergeValues(under: unknown, over: unknown): unknown {
     const before = new Set<unknown>(under)
     return [...under, ...over.filter((item) => !before.has(item))]
   }
-  if (!isMap(under) || !isMap(over)) return over
+  if (!isRecord(under) || !isRecord(over)) return over
   const keys = [...new Set([...Object.keys(under), ...Object.keys(over)])]
   return Object.fromEntries(
     keys.map((key) => [key, key in over ? mergeValues(under[key], over[key]) : under[key]]),
   )
 }
-
-const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
 
 class Collector {
   readonly #document: ConfigDocument

@@ -9,6 +9,7 @@ import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
+import { readableSecretWarning } from '../reading/secrecy.ts'
 import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
 
 export interface BackupConfig {
@@ -122,12 +123,7 @@ function keysWarnings(file: string): HostProblem[] {
   if (found === undefined) return []
   const warnings: HostProblem[] = []
   if ((found.mode & 0o004) !== 0)
-    warnings.push({
-      code: 'config.secret-readable',
-      severity: 'warning',
-      message: `${file} holds the credentials for the backups’ bucket, and every user of this machine can read it`,
-      hint: `chmod 600 ${file}`,
-    })
+    warnings.push(readableSecretWarning(file, 'the credentials for the backups’ bucket'))
   const warning = warningOn(file)
   if (warning !== null)
     warnings.push({

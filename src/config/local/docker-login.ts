@@ -1,5 +1,6 @@
 /** Reads a registry password from Docker's config.json, which users may specify as `password_file`. */
 import * as z from 'zod'
+import { jsonOrNull } from '../../host/base/files/json.ts'
 import { parseReference } from '../../host/os/images/registry/reference.ts'
 
 export interface Login {
@@ -12,7 +13,7 @@ const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
 
 /** Returns undefined if the text is not a Docker config, and null if it lacks the login (as with a keychain). */
 export function dockerPassword(text: string, { registry, username }: Login): string | null | undefined {
-  const auths = configSchema.safeParse(jsonIn(text)).data?.auths
+  const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths
   if (auths === undefined) return undefined
   for (const [address, entry] of Object.entries(auths)) {
     // Docker Hub is written as https://index.docker.io/v1/.
@@ -28,12 +29,4 @@ export function dockerPassword(text: string, { registry, username }: Login): str
     if (password !== '') return password
   }
   return null
-}
-
-function jsonIn(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return null
-  }
 }

@@ -5,6 +5,7 @@ import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
+import { readableSecretWarning } from '../reading/secrecy.ts'
 import { checked, oneOf, text } from '../reading/values.ts'
 
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
@@ -102,13 +103,6 @@ function readKey(named: string, { muster, errors, warnings }: Inputs): Secret<st
     })
     return null
   }
-  if (source.isPublic) {
-    warnings.push({
-      code: 'config.secret-readable',
-      severity: 'warning',
-      message: `${file} holds the key that signs events, and every user of this machine can read it`,
-      hint: `chmod 600 ${file}`,
-    })
-  }
+  if (source.isPublic) warnings.push(readableSecretWarning(file, 'the key that signs events'))
   return new Secret(key)
 }

@@ -8,6 +8,7 @@ import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { bareValue, withoutComments } from '../reading/pasted-text.ts'
+import { readableSecretWarning } from '../reading/secrecy.ts'
 
 const BYTES_MAX = 4_096
 const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
@@ -81,9 +82,5 @@ export function publicDatabaseWarnings(
     .map(({ file }) => readableByAll(file))
 }
 
-const readableByAll = (file: string): HostProblem => ({
-  code: 'config.secret-readable',
-  severity: 'warning',
-  message: `${file} holds the password of the datastore, and every user of this machine can read it`,
-  hint: `chmod 600 ${file}`,
-})
+const readableByAll = (file: string): HostProblem =>
+  readableSecretWarning(file, 'the password of the datastore')

@@ -11,6 +11,7 @@ import { type ConfigIssue, type ConfigLocation, locationText } from '../config-e
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
+import { readableSecretWarning } from '../reading/secrecy.ts'
 import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from '../reading/values.ts'
 import { dockerPassword, type Login } from './docker-login.ts'
 
@@ -221,13 +222,6 @@ function readPassword(
     errors.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
     return null
   }
-  if (source.isPublic) {
-    warnings.push({
-      code: 'config.secret-readable',
-      severity: 'warning',
-      message: `${file} holds the password of a registry, and every user of this machine can read it`,
-      hint: `chmod 600 ${file}`,
-    })
-  }
+  if (source.isPublic) warnings.push(readableSecretWarning(file, 'the password of a registry'))
   return new Secret(password)
 }

@@ -6,6 +6,7 @@ import { nodeId } from '../../core/base/ids.ts'
 import { MESH_INTERFACE, MESH_PORT } from '../../core/base/mesh-defaults.ts'
 import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
 import { DISCOVERY_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
 import { cidrError } from '../cluster/mesh-range.ts'
 import { addressKey } from '../cluster/shared-address.ts'
@@ -226,10 +227,7 @@ function merged(under: object, over: object): object {
   const result: Record<string, unknown> = { ...under }
   for (const [key, value] of Object.entries(over)) {
     const before = result[key]
-    result[key] = isMap(before) && isMap(value) ? merged(before, value) : value
+    result[key] = isRecord(before) && isRecord(value) ? merged(before, value) : value
   }
   return result
 }
-
-const isMap = (value: unknown): value is object =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)

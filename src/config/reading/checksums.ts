@@ -1,5 +1,6 @@
 /** Reads a checksum that is given as a hash, as lines of sha256sum output, or as the path of a checksum file. */
 import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
+import { percentDecoded } from '../../host/base/percent-decoded.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 
@@ -44,10 +45,5 @@ function readList(value: string, place: ConfigLocation, errors: ConfigIssue[]): 
 }
 
 export function fileNameOf(url: string): string {
-  const last = new URL(url).pathname.split('/').at(-1) ?? ''
-  try {
-    return decodeURIComponent(last)
-  } catch {
-    return last
-  }
+  return percentDecoded(new URL(url).pathname.split('/').at(-1) ?? '')
 }

@@ -1,5 +1,6 @@
 /** Detects and redacts possible secrets in messages and cluster settings. */
 import { isDeepStrictEqual } from 'node:util'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 
@@ -43,3 +44,11 @@ export function withoutSecrets<T extends Pick<K3sArguments, 'args' | 'env'>>(giv
 
 export const holdsSecrets = (given: Pick<K3sArguments, 'args' | 'env'>): boolean =>
   !isDeepStrictEqual(withoutSecrets(given), given)
+
+/** Builds the warning for a world-readable file that contains a secret. */
+export const readableSecretWarning = (file: string, secret: string): HostProblem => ({
+  code: 'config.secret-readable',
+  severity: 'warning',
+  message: `${file} holds ${secret}, and every user of this machine can read it`,
+  hint: `chmod 600 ${file}`,
+})

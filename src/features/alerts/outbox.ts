@@ -1,5 +1,4 @@
 /** Stores events and their delivery state on disk, so that both survive a restart or a power cut. */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { type Outage, outageSchema } from '../../core/status/apps/outages.ts'
@@ -11,6 +10,7 @@ import {
   toldSchema,
 } from '../../core/status/cluster-events.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
+import { readJsonFile } from '../../host/base/files/json.ts'
 
 const FILE = 'events.json'
 /** The oldest events beyond this number are dropped. It covers months in a healthy cluster. */
@@ -46,7 +46,7 @@ export interface ClusterEventOutbox {
 
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
-  let content = readOutbox(path)
+  let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
   /** Write errors are ignored, because a failing disk is reported elsewhere. */
   const save = async (next: Content): Promise<void> => {
     content = next
@@ -93,13 +93,5 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
       )
       await save({ ...content, entries, lost: by === 'here' ? 0 : content.lost })
     },
-  }
-}
-
-function readOutbox(path: string): Content {
-  try {
-    return outboxSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-  } catch {
-    return { told: null, outages: [], entries: [], lost: 0 }
   }
 }

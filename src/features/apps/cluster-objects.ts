@@ -1,11 +1,12 @@
 /** Looks up a manifest's objects in Kubernetes, and checks with a dry run whether the API server would accept them. */
 
 import * as z from 'zod'
+import { isRecord } from '../../host/base/files/json.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { objectText } from './app-report.ts'
-import { isMap, type WantedObject } from './manifest-content.ts'
+import type { WantedObject } from './manifest-content.ts'
 
 const resourceSchema = z.object({
   name: z.string(),
@@ -120,7 +121,7 @@ const pathOf = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' 
 
 /** A merge patch that sets all of `next`, and removes what only `last` has. */
 function patchOf(last: unknown, next: unknown): unknown {
-  if (!isMap(last) || !isMap(next)) return next
+  if (!isRecord(last) || !isRecord(next)) return next
   const gone = Object.keys(last).map((key) => [key, null])
   const set = Object.entries(next).map(([key, value]) => [key, patchOf(last[key], value)])
   return Object.fromEntries([...gone, ...set])

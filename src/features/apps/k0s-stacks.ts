@@ -2,10 +2,11 @@
  * Checks whether k0s has applied a manifest (its pkg/applier). k0s only annotates each object, emits no events, and
  * stops after ten attempts. So muster finds the error with a dry run, and makes k0s retry.
  */
+import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
-import { isMap, type WantedObject } from './manifest-content.ts'
+import type { WantedObject } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
 export const STACK = 'k0s.k0sproject.io/stack'
@@ -45,16 +46,12 @@ export const stackHasObjects = async (api: Requests, owner: string): Promise<boo
   (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {
-  try {
-    return JSON.parse(stored?.metadata.annotations[LAST_APPLIED] ?? 'null')
-  } catch {
-    return null
-  }
+  return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED] ?? 'null')
 }
 
 /** Clears the namespace for a comparison, because k0s drops it from cluster-scoped objects. */
 const withoutNamespace = (object: unknown): unknown =>
-  isMap(object) && isMap(object.metadata)
+  isRecord(object) && isRecord(object.metadata)
     ? { ...object, metadata: { ...object.metadata, namespace: null } }
     : object
 
@@ -66,9 +63,9 @@ function isSame(applied: unknown, wanted: unknown): boolean {
       applied.length === wanted.length &&
       wanted.every((item, i) => isSame(applied[i], item))
     )
-  if (isMap(wanted))
+  if (isRecord(wanted))
     return (
-      isMap(applied) &&
+      isRecord(applied) &&
       Object.keys(applied).length === Object.keys(wanted).length &&
       Object.entries(wanted).every(([key, value]) =>
         isSame(applied[key in applied ? key : goKey(key)], value),

@@ -35,6 +35,3 @@ export async function contentOf(bytes: Uint8Array, read: ReadObjects): Promise<M
     objects.push({ apiVersion, group, kind, name, namespace: namespace || null, value: Object(value) })
   }
 }
-
-export const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -1,7 +1,8 @@
 /** Classifies the errors of applying a manifest as transient or permanent, and removes secrets from their text. */
 import { printableText, REDACTED, redactSecrets } from '../../core/base/redact.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 import { REASON_MAX } from './app-report.ts'
-import { isMap, type ManifestContent, type WantedObject } from './manifest-content.ts'
+import type { ManifestContent, WantedObject } from './manifest-content.ts'
 
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
@@ -56,7 +57,7 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
 
 /** Returns the values of all Secrets, longest first: plain, base64-encoded, split into lines, and quoted as by Go. */
 function secretValues(objects: readonly WantedObject[]): string[] {
-  const valuesOf = (map: unknown): string[] => (isMap(map) ? Object.values(map).map(String) : [])
+  const valuesOf = (map: unknown): string[] => (isRecord(map) ? Object.values(map).map(String) : [])
   const values = objects
     .filter(({ kind }) => kind === 'Secret')
     .flatMap(({ value }) => {

@@ -2,11 +2,11 @@
  * Loads bundles into the content store, which shares their files with all machines. The last two bundles are retained,
  * because a file may be needed long after it was loaded.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
+import { readJsonFile } from '../../host/base/files/json.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { EtcdArchives } from '../../host/distribution/etcd/release.ts'
 import { ownArchitecture } from '../../host/distribution/kubernetes/program/elf.ts'
@@ -52,7 +52,7 @@ export interface Bundles {
 export function startBundles(options: BundlesOptions): Bundles {
   const { stateDirectory, content, configured, etcd, planned, log, room = needSpace } = options
   const memory = join(stateDirectory, 'bundles.json')
-  let kept = readKept(memory)
+  let kept: readonly BundleManifest[] = readJsonFile(memory, keptSchema) ?? []
   const loads = new SerialQueue()
   /** The files that `get` has fetched. They are retained until the daemon stops, so that the user can copy them. */
   const got = new Set<string>()
@@ -176,12 +176,4 @@ function bytesWithout(kept: readonly BundleManifest[], next: readonly BundleMani
   const wanted = new Set(next.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(kept.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))
   return [...sizes].reduce((sum, [sha256, size]) => (wanted.has(sha256) ? sum : sum + size), 0)
-}
-
-function readKept(path: string): readonly BundleManifest[] {
-  try {
-    return keptSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-  } catch {
-    return []
-  }
 }

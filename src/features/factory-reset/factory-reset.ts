@@ -6,7 +6,6 @@
  * A removed machine cannot be called, so the command first gives it a random mark, and then puts that mark into the
  * removal. No other removal erases anything (rule 8), and a machine is never erased while it is still a voter.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
@@ -17,7 +16,8 @@ import { resetMarkSchema } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
-import { jsonOrNull } from '../../host/base/files/json.ts'
+import { readJsonFile } from '../../host/base/files/json.ts'
+import { readTextOrNull } from '../../host/base/files/read.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Shell } from '../../host/os/shell.ts'
@@ -83,7 +83,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     const text = rejoin()
     if (text === null || text === kept) return
     const path = join(root, CLUSTER_FILE)
-    if (textOf(path) !== text) await writeDurably(path, text)
+    if (readTextOrNull(path) !== text) await writeDurably(path, text)
     kept = text
   }
 
@@ -108,7 +108,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       throw new Error('the machine has booted since, and its data is still there')
     }
     // Fall back to the saved file, because a removed machine may have dropped the current token with its secrets.
-    const text = rejoin() ?? textOf(join(root, CLUSTER_FILE))
+    const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
     await save({ mark, orderedIn: bootId })
@@ -177,13 +177,4 @@ function methodOrNull(options: FactoryResetOptions): ResetMethod | null {
   }
 }
 
-function textOf(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return null
-  }
-}
-
-const readNote = (path: string): Note | null =>
-  noteSchema.safeParse(jsonOrNull(textOf(path) ?? '')).data ?? null
+const readNote = (path: string): Note | null => readJsonFile(path, noteSchema)

@@ -6,13 +6,13 @@
  * An annotation records what muster last wrote. A value that differs was set by an operator, and is left alone.
  */
 
-import { createHash } from 'node:crypto'
 import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { acceptsPod, type Toleration, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
 import { majorityOf } from '../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
 import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
@@ -125,7 +125,7 @@ const helmSchema = z.object({
 })
 const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
-const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 16)
+const digestOf = (text: string): string => sha256Hex(text).slice(0, 16)
 
 export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Changed> {
   const chart = await readObject(api, `${HELM}/helmcharts/traefik`, helmSchema)

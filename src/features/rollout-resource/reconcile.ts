@@ -5,13 +5,13 @@
  * status, and then forms the command's idempotency key. A new leader resends the command, and the plan rejects
  * duplicates.
  */
-import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { assertNever } from '../../core/base/ids.ts'
 import type { Command, CommandAnswer, IdempotencyKey } from '../../core/plan/commands.ts'
 import { imageOf, type OsRelease, policySchema } from '../../core/plan/os.ts'
 import { countDone, type HistoryEntry, type StatusRollout } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
 import {
   NODES_MAX,
   type RolloutResource,
@@ -172,8 +172,7 @@ const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'st
 const ownOf = ({ rollout: number }: RolloutStatus, { rollout }: RolloutClusterState): StatusRollout | null =>
   rollout?.kind === 'os' && rollout.number === number ? rollout : null
 
-const shortHash = (...parts: readonly unknown[]): string =>
-  createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 16)
+const shortHash = (...parts: readonly unknown[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 16)
 
 /** Hashes the fields that identify what a rollout installs. Changing the limits does not start a new rollout. */
 const imagesOf = ({ images, version, architectures, signatures }: RolloutSpec): string =>

@@ -1,11 +1,11 @@
 /** Stores the previous k3s or k0s settings for a later rollback, because the plan drops them after a rollout. */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
 import { fromOldKubernetes } from '../../core/old-formats/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import type { PlanSettings } from './view.ts'
@@ -31,7 +31,8 @@ export function trackPreviousSettings(
   onError: (error: unknown) => void,
 ): SettingsBefore {
   const file = join(stateDirectory, 'settings-before.json')
-  let remembered = read(file)
+  // If the file is missing or invalid, no rollback is offered.
+  let remembered: Remembered | null = readJsonFile(file, rememberedSchema)
   let seen = -1
   /** Serializes writes to the settings file. */
   const writes = new SerialQueue()
@@ -63,14 +64,5 @@ export function trackPreviousSettings(
       end()
       await writes.idle()
     },
-  }
-}
-
-/** Reads the stored settings. Returns null if the file is missing or invalid, so that no rollback is offered. */
-function read(file: string): Remembered | null {
-  try {
-    return rememberedSchema.parse(JSON.parse(readFileSync(file, 'utf8')))
-  } catch {
-    return null
   }
 }

@@ -2,8 +2,8 @@
  * Attributes a program's permission error to AppArmor or SELinux. Only the audit log can prove a denial, and a container
  * cannot read that log. So the result is a likely cause, with the command that confirms it.
  */
-import { readFileSync } from 'node:fs'
 import { basename } from 'node:path'
+import { readTextOrNull } from './files/read.ts'
 
 export interface PolicyDenial {
   readonly module: 'AppArmor' | 'SELinux'
@@ -42,9 +42,5 @@ export function explainDenial(program: string, error: string): string {
 }
 
 function readOrNull(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8').trim()
-  } catch {
-    return null
-  }
+  return readTextOrNull(path)?.trim() ?? null
 }

@@ -1,9 +1,9 @@
 /** Reads and writes the marker file, which identifies the cluster and epoch of the data directory that contains it. */
-import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import * as z from 'zod'
 import { type Digest, digest } from '../../core/base/ids.ts'
 import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 
 export interface Marker {
   readonly genesis: Digest
@@ -31,12 +31,8 @@ export async function writeMarker(path: string, marker: Marker): Promise<void> {
 }
 
 export function readMarker(path: string): Marker | null {
-  try {
-    const { genesis, epoch } = markerSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-    return { genesis: digest(genesis), epoch }
-  } catch {
-    return null
-  }
+  const marker = readJsonFile(path, markerSchema)
+  return marker && { genesis: digest(marker.genesis), epoch: marker.epoch }
 }
 
 /** Whether a reset may continue from this data: it is from the same cluster, and from an earlier epoch since `made`. */

@@ -1,10 +1,10 @@
 /** Distributes binaries and images: a file is downloaded once from its origin URL, then shared between peers. */
-import { createHash } from 'node:crypto'
 import { basename } from 'node:path'
 import { Readable } from 'node:stream'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
+import { sha256Hex } from '../base/files/checksum.ts'
 import { LogThrottle } from '../base/log/log-throttle.ts'
 import { BlockIndex } from './blocks/block-index.ts'
 import { ByteRateLimit } from './byte-rate-limit.ts'
@@ -220,7 +220,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     adoptPart: (part) => store.complete(part.sum(), part),
     adoptText: async (name, text) => {
       const bytes = Buffer.from(text)
-      const sha256 = createHash('sha256').update(bytes).digest('hex')
+      const sha256 = sha256Hex(bytes)
       withheld.add(sha256)
       await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       adopted.add(sha256)

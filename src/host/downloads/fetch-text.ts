@@ -1,5 +1,6 @@
 /** Downloads a small HTTP resource into memory, with a size limit. */
 import { errorText } from '../../core/base/error-text.ts'
+import { readLimited } from '../base/read-limited.ts'
 import { type OriginOptions, openOrigin, redactedUrl } from './origin.ts'
 
 const BYTES_MAX = 262_144
@@ -13,17 +14,12 @@ export async function fetchBytes(
   signal: AbortSignal,
   bytesMax: number,
 ): Promise<Buffer> {
-  const chunks: Uint8Array[] = []
-  let length = 0
   try {
     const { pieces } = await openOrigin(url, 0, options, signal)
-    for await (const piece of pieces) {
-      length += piece.length
-      if (length > bytesMax) throw new Error('it is too long')
-      chunks.push(piece)
-    }
+    const bytes = await readLimited(pieces, bytesMax)
+    if (bytes === null) throw new Error('it is too long')
+    return bytes
   } catch (error) {
     throw new Error(`${redactedUrl(url)}: ${errorText(error)}`, { cause: error })
   }
-  return Buffer.concat(chunks)
 }

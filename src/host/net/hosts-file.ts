@@ -13,6 +13,7 @@ import { execa } from 'execa'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { MeshName } from '../../core/mesh-order.ts'
 import { syncDirectory } from '../base/files/durable-file.ts'
+import { nullIfMissing } from '../base/files/read.ts'
 
 export const HOSTS_FILE = '/etc/hosts'
 
@@ -95,11 +96,7 @@ export const fileFingerprint = (path: string): Promise<string> =>
 /** Latin-1 maps each byte to one character, so text in any encoding survives a read and write. */
 const ENCODING = 'latin1'
 
-const readText = (path: string): Promise<string | null> =>
-  readFile(path, ENCODING).catch((error: unknown) => {
-    if (errorCode(error) === 'ENOENT') return null
-    throw error
-  })
+const readText = (path: string): Promise<string | null> => nullIfMissing(readFile(path, ENCODING))
 
 /** Replaces the file atomically and durably. `assertUnchanged` is called just before the rename. */
 async function replaceAtomically(
@@ -112,13 +109,7 @@ async function replaceAtomically(
   try {
     // A copy keeps owner, mode and SELinux label. Without `cp` the file gets the defaults.
     await execa('cp', ['-a', path, temporary], { reject: false, stdio: 'ignore' })
-    const file = await open(temporary, 'w', 0o644)
-    try {
-      await file.writeFile(text, ENCODING)
-      await file.sync()
-    } finally {
-      await file.close()
-    }
+    await writeFile(temporary, text, { encoding: ENCODING, mode: 0o644, flush: true })
     await assertUnchanged()
     await rename(temporary, path)
   } catch (error) {
@@ -130,12 +121,8 @@ async function replaceAtomically(
 
 /** Overwrites the file in place and truncates afterwards, so that readers never miss the non-muster lines. */
 async function overwrite(path: string, text: string): Promise<void> {
-  const file = await open(path, 'r+')
-  try {
-    const bytes = Buffer.from(text, ENCODING)
-    await file.write(bytes, 0, bytes.length, 0)
-    await file.truncate(bytes.length)
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r+')
+  const bytes = Buffer.from(text, ENCODING)
+  await file.write(bytes, 0, bytes.length, 0)
+  await file.truncate(bytes.length)
 }

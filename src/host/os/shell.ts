@@ -1,8 +1,9 @@
 /** Runs programs and reads files on behalf of the slot engines. */
-import { access, constants, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { execa } from 'execa'
 import { anonymousFile, readTail } from '../base/files/anonymous-file.ts'
+import { isExecutable } from '../base/files/read.ts'
 import { SlotError } from './slot-engine.ts'
 
 export interface ProgramResult {
@@ -66,13 +67,7 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
         `check whether ${program} is installed, and whether it works when you run it`,
       )
     },
-    read: async (path) => {
-      try {
-        return await readFile(join(root, path), 'utf8')
-      } catch {
-        return null
-      }
-    },
+    read: (path) => readFile(join(root, path), 'utf8').catch(() => null),
     note: async (name, text) => {
       await mkdir(notes, { recursive: true, mode: 0o700 })
       await writeFile(join(notes, name), text)
@@ -82,13 +77,7 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
       const paths = program.includes('/')
         ? [program]
         : (env.PATH ?? '').split(delimiter).map((at) => join(at, program))
-      for (const path of paths) {
-        const isThere = await access(path, constants.X_OK).then(
-          () => true,
-          () => false,
-        )
-        if (isThere) return true
-      }
+      for (const path of paths) if (await isExecutable(path)) return true
       return false
     },
   }

@@ -1,7 +1,8 @@
 /** Detects a state directory that a reboot would erase. Such a node must not bootstrap, vote or join (rule 2). */
-import { existsSync, readFileSync, realpathSync } from 'node:fs'
+import { existsSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { mountOf, parseMountInfo } from '../base/files/mounts.ts'
+import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
 const MODES: readonly (readonly [file: string, what: string])[] = [
@@ -15,12 +16,12 @@ const LIVE_BOOT = /(^|\s)(boot=(live|casper)|rd\.live\.image|rd\.live\.dir=\S+|r
 
 export function whyEphemeral(directory: string, root = '/'): string | null {
   for (const [file, what] of MODES) if (existsSync(join(root, file))) return what
-  const mounts = parseMountInfo(read(join(root, 'proc/self/mountinfo')))
+  const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
   const mount = mountOf(mounts, withoutLinks(directory))
   if (mount === null) return null
   if (VOLATILE.has(mount.type)) return `${mount.point} is a ${mount.type}`
   if (mount.type !== 'overlay') return null
-  if (LIVE_BOOT.test(read(join(root, 'proc/cmdline'))))
+  if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? ''))
     return `${mount.point} is the overlay of a live system`
   const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
   // A container cannot see its overlay's upper directory. Assume that the host stores it persistently.
@@ -36,13 +37,5 @@ function withoutLinks(directory: string): string {
     } catch {
       if (path === '/') return resolve(directory)
     }
-  }
-}
-
-function read(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
   }
 }

@@ -2,21 +2,17 @@
  * Stores the format levels of the machines that bootstrap the cluster (core/consensus/level.ts). The levels have their
  * own file because earlier releases reject a state file with an unknown key.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type FounderLevels, founderLevelsSchema } from '../../core/consensus/level.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 import { storeErrorOf } from './store-errors.ts'
 
 const FILE = 'founder-levels.json'
 
 /** Returns the stored format levels, or none if the file is missing or damaged. */
 export function readFounderLevels(directory: string): FounderLevels {
-  try {
-    return founderLevelsSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
-  } catch {
-    return []
-  }
+  return readJsonFile(join(directory, FILE), founderLevelsSchema) ?? []
 }
 
 export async function saveFounderLevels(directory: string, levels: FounderLevels): Promise<void> {

@@ -2,20 +2,16 @@
  * Stores the hardware IDs of the machine that created the state (core/membership/hardware-ids.ts). From format level 16
  * on, the IDs are part of the state file.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type HardwareIds, hardwareIdsSchema } from '../../core/membership/hardware-ids.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 
 const FILE = 'machine.json'
 
 /** Returns the stored hardware IDs. If the file is missing or damaged, returns null and the check is skipped. */
 export function readKnownSigns(directory: string): HardwareIds | null {
-  try {
-    return hardwareIdsSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
-  } catch {
-    return null
-  }
+  return readJsonFile(join(directory, FILE), hardwareIdsSchema)
 }
 
 export const keepSigns = (directory: string, ids: HardwareIds): Promise<void> =>

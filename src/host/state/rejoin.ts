@@ -6,11 +6,11 @@
  *     /oem/muster-rejoin     a copy that the factory reset leaves for the next boot
  *     STATE/rejoin           where the daemon moves that copy, so that `muster reset` returns to the configured token
  */
-import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { encodeToken, parseToken, type Token } from '../../core/base/token.ts'
+import { sha256Hex } from '../base/files/checksum.ts'
 import { removeDurably, writeDurably } from '../base/files/durable-file.ts'
 
 export const CLUSTER_FILE = 'oem/muster-cluster'
@@ -23,7 +23,7 @@ const rejoinSchema = z.object({
   token: z.string(),
 })
 
-const hashOf = (token: Token): string => createHash('sha256').update(encodeToken(token)).digest('hex')
+const hashOf = (token: Token): string => sha256Hex(encodeToken(token))
 
 export const rejoinText = (configured: Token, pinned: Token): string =>
   `${JSON.stringify({ insteadOf: hashOf(configured), token: encodeToken(pinned) })}\n`

@@ -2,7 +2,6 @@
  * Stores the last cluster shutdown. The record is separate from the core's state, because a machine must power off on
  * time even while the core is blocked by a full disk.
  */
-import { readFileSync } from 'node:fs'
 import { uptime } from 'node:os'
 import { join } from 'node:path'
 import {
@@ -12,6 +11,7 @@ import {
   type Uptime,
 } from '../../core/shutdown/order.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 import { bootId } from './identity/fingerprint.ts'
 
 const FILE = 'shutdown.json'
@@ -23,11 +23,8 @@ export const uptimeNow = (): Uptime => ({ boot: BOOT, now: Math.round(uptime() *
 
 /** Returns the shutdown record, adjusted to the current uptime, or null if the file is missing or damaged. */
 export function readShutdown(directory: string, at = uptimeNow()): ShutdownRecord | null {
-  try {
-    return recordAt(shutdownRecordSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8'))), at)
-  } catch {
-    return null
-  }
+  const record = readJsonFile(join(directory, FILE), shutdownRecordSchema)
+  return record && recordAt(record, at)
 }
 
 export const keepShutdown = (directory: string, record: ShutdownRecord): Promise<void> =>

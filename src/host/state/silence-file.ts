@@ -2,20 +2,16 @@
  * Stores how long other nodes had been unreachable when this daemon last ran (core/membership/silence.ts). The
  * durations have their own file because earlier releases reject a state file with an unknown key.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type KeptSilence, keptSilenceSchema } from '../../core/membership/silence.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 
 const FILE = 'silence.json'
 
 /** Returns the stored durations. If the file is missing or damaged, returns null and counting restarts. */
 export function readSilence(directory: string): KeptSilence | null {
-  try {
-    return keptSilenceSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
-  } catch {
-    return null
-  }
+  return readJsonFile(join(directory, FILE), keptSilenceSchema)
 }
 
 export const keepSilence = (directory: string, silence: KeptSilence): Promise<void> =>

@@ -107,13 +107,9 @@ async function installForBios(disk: string, modules: string, core: string, secto
   first.writeUInt16LE(NO_OPERATIONS, DRIVE_CHECK_AT)
   const rest = readFileSync(core)
   rest.writeBigUInt64LE(BigInt(sector + 1), BLOCK_LIST_AT)
-  const file = await open(disk, 'r+')
-  try {
-    await file.write(first, 0, BOOT_CODE_BYTES, 0)
-    await file.write(rest, 0, rest.length, sector * 512)
-  } finally {
-    await file.close()
-  }
+  await using file = await open(disk, 'r+')
+  await file.write(first, 0, BOOT_CODE_BYTES, 0)
+  await file.write(rest, 0, rest.length, sector * 512)
 }
 const KERNEL_SECTOR_AT = 0x5c
 /** The offset of a jump in boot.img. Removing it makes GRUB use the first disk if the BIOS reports a wrong drive. */

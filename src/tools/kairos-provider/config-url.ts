@@ -7,6 +7,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
+import { isRecord } from '../../host/base/files/json.ts'
+import { readLimited } from '../../host/base/read-limited.ts'
 import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 
@@ -60,14 +62,14 @@ export function clusterConfigText(blocks: CloudConfig): string {
 
 export function parseCloudConfig(text: string): CloudConfig {
   const found: unknown = parse(text)
-  return isMap(found) ? found : {}
+  return isRecord(found) ? found : {}
 }
 
 /** Whether the cloud-config has a network token, which means that the user wants a cluster. */
 export function hasToken({ muster, p2p }: CloudConfig): boolean {
   // Kairos treats empty strings as unset.
   const has = (block: unknown, ...keys: string[]): boolean =>
-    isMap(block) && Object.entries(block).some(([key, value]) => keys.includes(key) && value !== '')
+    isRecord(block) && Object.entries(block).some(([key, value]) => keys.includes(key) && value !== '')
   return has(muster, 'token', 'token_file') || has(p2p, 'network_token')
 }
 
@@ -101,7 +103,7 @@ function difference(merged: CloudConfig, files: CloudConfig): CloudConfig {
   const parts = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
     const other = files[key]
     if (isDeepStrictEqual(value, other)) return []
-    if (!isMap(value) || !isMap(other)) return [[key, value]]
+    if (!isRecord(value) || !isRecord(other)) return [[key, value]]
     const part = difference(value, other)
     return Object.keys(part).length === 0 ? [] : [[key, part]]
   })
@@ -110,24 +112,18 @@ function difference(merged: CloudConfig, files: CloudConfig): CloudConfig {
 
 function deepMerge(lower: unknown, upper: unknown): unknown {
   if (upper === undefined) return lower
-  if (!isMap(lower) || !isMap(upper)) return upper
+  if (!isRecord(lower) || !isRecord(upper)) return upper
   const keys = new Set([...Object.keys(lower), ...Object.keys(upper)])
   return Object.fromEntries([...keys].map((key) => [key, deepMerge(lower[key], upper[key])]))
 }
-
-const isMap = (value: unknown): value is CloudConfig =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
 
 /** Downloads a cloud-config. Returns null on failure or for other content, such as a captive portal's page. */
 async function fetchCloudConfig(url: string): Promise<CloudConfig | null> {
   try {
     const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
-    const chunks: Uint8Array[] = []
-    for await (const chunk of body ?? []) {
-      chunks.push(chunk)
-      if (chunks.reduce((sum, { length }) => sum + length, 0) > BYTES_MAX) return null
-    }
-    const text = Buffer.concat(chunks).toString()
+    const bytes = body && (await readLimited(body, BYTES_MAX))
+    if (bytes === null) return null
+    const text = bytes.toString()
     return ok && HEADER.test(text) ? parseCloudConfig(text) : null
   } catch {
     return null

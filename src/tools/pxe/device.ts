@@ -61,17 +61,13 @@ async function isBlank(device: FileHandle, size: number): Promise<boolean> {
 }
 
 export async function copyTo(device: FileHandle, path: string, signal: AbortSignal): Promise<void> {
-  const file = await open(path)
-  try {
-    for (let position = 0; ; ) {
-      signal.throwIfAborted()
-      const { buffer, bytesRead } = await file.read(Buffer.alloc(4 * MIB), 0, 4 * MIB, position)
-      if (bytesRead === 0) break
-      await device.write(buffer, 0, bytesRead, position)
-      position += bytesRead
-    }
-    await device.sync()
-  } finally {
-    await file.close()
+  await using file = await open(path)
+  for (let position = 0; ; ) {
+    signal.throwIfAborted()
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(4 * MIB), 0, 4 * MIB, position)
+    if (bytesRead === 0) break
+    await device.write(buffer, 0, bytesRead, position)
+    position += bytesRead
   }
+  await device.sync()
 }

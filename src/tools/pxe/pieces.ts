@@ -19,7 +19,7 @@ const ZEROS_MIB = 256
 /** Splits the image. The first and last MiB hold the GPT and are separate chunks, so they can be written last. */
 export async function piecesOf(path: string, size: number, signal: AbortSignal): Promise<readonly Piece[]> {
   const pieces: Piece[] = []
-  const file = await open(path)
+  await using file = await open(path)
   const buffer = Buffer.alloc(PIECE_MIB * MIB)
   const zeros = Buffer.alloc(MIB)
   let begun: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
@@ -28,28 +28,24 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
       pieces.push({ at: begun.at, size: at - begun.at, sha256: begun.hash?.digest('hex') ?? null })
     begun = null
   }
-  try {
-    for (let at = 0; at < size; ) {
-      signal.throwIfAborted()
-      // The file size need not be a multiple of 1 MiB.
-      const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
-      if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
-      buffer.fill(0, bytesRead)
-      for (let from = 0; from < bytesRead && at < size; from += MIB, at++) {
-        const one = buffer.subarray(from, from + MIB)
-        const isZero = one.equals(zeros)
-        const isApart = at === 1 || at === size - 1
-        const most = isZero ? ZEROS_MIB : PIECE_MIB
-        if (isApart || begun === null || (begun.hash === null) !== isZero || at - begun.at === most) {
-          end(at)
-          begun = { at, hash: isZero ? null : createHash('sha256') }
-        }
-        begun.hash?.update(one)
+  for (let at = 0; at < size; ) {
+    signal.throwIfAborted()
+    // The file size need not be a multiple of 1 MiB.
+    const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
+    if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
+    buffer.fill(0, bytesRead)
+    for (let from = 0; from < bytesRead && at < size; from += MIB, at++) {
+      const one = buffer.subarray(from, from + MIB)
+      const isZero = one.equals(zeros)
+      const isApart = at === 1 || at === size - 1
+      const most = isZero ? ZEROS_MIB : PIECE_MIB
+      if (isApart || begun === null || (begun.hash === null) !== isZero || at - begun.at === most) {
+        end(at)
+        begun = { at, hash: isZero ? null : createHash('sha256') }
       }
+      begun.hash?.update(one)
     }
-    end(size)
-    return pieces
-  } finally {
-    await file.close()
   }
+  end(size)
+  return pieces
 }

@@ -113,17 +113,13 @@ const grubConfigOf = ({ state }: DiskImage, { mark }: Installer, wipe: readonly 
   ].join('\n')
 
 async function copyPieces(from: string, to: string, begin: number, pieces: readonly Piece[]): Promise<void> {
-  const [source, target] = [await open(from), await open(to, 'r+')]
-  try {
-    let position = begin
-    for (const { at, size } of pieces) {
-      // The image size need not be a multiple of 1 MiB.
-      const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, at * MIB)
-      await target.write(buffer, 0, buffer.length, position)
-      position += buffer.length
-    }
-  } finally {
-    await source.close()
-    await target.close()
+  await using source = await open(from)
+  await using target = await open(to, 'r+')
+  let position = begin
+  for (const { at, size } of pieces) {
+    // The image size need not be a multiple of 1 MiB.
+    const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, at * MIB)
+    await target.write(buffer, 0, buffer.length, position)
+    position += buffer.length
   }
 }

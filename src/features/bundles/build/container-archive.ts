@@ -1,8 +1,8 @@
 /** Writes a container image as an OCI archive, with the registry's own manifests. */
-import { createHash } from 'node:crypto'
 import { createWriteStream } from 'node:fs'
 import { pipeline } from 'node:stream/promises'
 import { packTar, type TarSource } from 'modern-tar/fs'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import {
   chooseManifest,
   type OciDescriptor,
@@ -67,4 +67,4 @@ export async function archiveContainer(
   await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(path), { signal })
 }
 
-const digestOf = (bytes: Uint8Array): string => `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+const digestOf = (bytes: Uint8Array): string => `sha256:${sha256Hex(bytes)}`

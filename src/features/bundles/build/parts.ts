@@ -3,6 +3,7 @@ import { posix } from 'node:path'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { imageOf } from '../../../core/plan/os.ts'
+import { percentDecoded } from '../../../host/base/percent-decoded.ts'
 import type { EtcdArchives } from '../../../host/distribution/etcd/release.ts'
 import { redactedUrl } from '../../../host/downloads/origin.ts'
 import { platformArchitecture } from '../../../host/os/images/oci.ts'
@@ -186,14 +187,7 @@ export function systemPart(word: string, architectures: readonly string[]): Bund
 /** Removes credentials and signatures from a URL, because anyone who finds the USB stick can read the bundle. */
 const sourceOf = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
 
-const fileOf = (url: string): string => {
-  const last = posix.basename(new URL(url).pathname)
-  try {
-    return decodeURIComponent(last)
-  } catch {
-    return last
-  }
-}
+const fileOf = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))
 
 /** Converts a name into a file name that is valid on any file system. */
 const safe = (name: string): string =>

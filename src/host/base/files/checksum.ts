@@ -1,4 +1,4 @@
-/** Computes the SHA-256 checksum of a file. */
+/** Computes SHA-256 checksums. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 
@@ -11,3 +11,6 @@ export async function sha256Of(path: string, signal?: AbortSignal): Promise<stri
   for await (const chunk of file) hash.update(chunk)
   return hash.digest('hex')
 }
+
+export const sha256Hex = (content: Uint8Array | string): string =>
+  createHash('sha256').update(content).digest('hex')

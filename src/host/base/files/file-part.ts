@@ -1,4 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 
 /** Reads up to `maxBytes` of a file, starting at `offset`. Returns an empty buffer if the file is unreadable. */
 export function readPart(path: string, offset: number, maxBytes = Number.POSITIVE_INFINITY): Buffer {
@@ -12,4 +13,11 @@ export function readPart(path: string, offset: number, maxBytes = Number.POSITIV
   } finally {
     if (file !== null) closeSync(file)
   }
+}
+
+/** Reads up to `length` bytes of a file or block device, starting at `offset`. Throws if it is unreadable. */
+export async function readRange(path: string, offset: number, length: number): Promise<Buffer> {
+  await using file = await open(path, 'r')
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, offset)
+  return buffer.subarray(0, bytesRead)
 }

@@ -1,4 +1,5 @@
 /** Decodes text files in UTF-8 or, as Windows tools write them, in UTF-16. */
+import { isUtf8 } from 'node:buffer'
 
 /** Either the text with LF line endings, or the 1-based number of the first line with invalid bytes. */
 export type DecodedText =
@@ -45,13 +46,4 @@ function brokenLine(bytes: Uint8Array, encoding: string): number {
     start += part.length + 1
   }
   return line
-}
-
-function isUtf8(bytes: Uint8Array): boolean {
-  try {
-    new TextDecoder('utf-8', { fatal: true }).decode(bytes)
-    return true
-  } catch {
-    return false
-  }
 }

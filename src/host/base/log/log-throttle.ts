@@ -1,4 +1,5 @@
 /** Limits a repeated log message to once a minute per subject, so that a remote host cannot fill the disk. */
+import { setBounded } from '../../../core/base/bounded-map.ts'
 
 const QUIET_MS = 60_000
 const SUBJECTS_MAX = 1_024
@@ -9,9 +10,7 @@ export class LogThrottle {
   mayLog(subject: string, now: number): boolean {
     const last = this.#loggedAt.get(subject)
     if (last !== undefined && now - last < QUIET_MS) return false
-    this.#loggedAt.delete(subject)
-    this.#loggedAt.set(subject, now)
-    if (this.#loggedAt.size > SUBJECTS_MAX) this.#loggedAt.delete([...this.#loggedAt.keys()][0] ?? '')
+    setBounded(this.#loggedAt, subject, now, SUBJECTS_MAX)
     return true
   }
 }

@@ -1,6 +1,7 @@
 /** Checks etcd's version, and finds its process in /proc. A PID file could be stale, or not yet written. */
 import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
+import { isExecutable } from '../../base/files/read.ts'
 import { runProgram } from '../../base/run-program.ts'
 import {
   brokenEtcd,
@@ -12,7 +13,7 @@ import {
   unusableEtcd,
 } from '../datastore-problems.ts'
 import { PATH } from '../kubernetes/paths.ts'
-import { isExecutable, ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
+import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
 import { commandLineOf, findProcess, identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */

@@ -19,16 +19,12 @@ export async function saveSnapshot(url: string, credentials: ClientCredentials, 
 }
 
 async function checkSnapshot(path: string): Promise<void> {
-  const file = await open(path, 'r')
-  try {
-    const { size } = await file.stat()
-    if (size <= SUM_BYTES) throw new Error('etcd sent an empty snapshot')
-    const sum = createHash('sha256')
-    for await (const chunk of createReadStream(path, { end: size - SUM_BYTES - 1 })) sum.update(chunk)
-    const expected = Buffer.alloc(SUM_BYTES)
-    await file.read(expected, 0, SUM_BYTES, size - SUM_BYTES)
-    if (!sum.digest().equals(expected)) throw new Error('the snapshot does not match its checksum')
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r')
+  const { size } = await file.stat()
+  if (size <= SUM_BYTES) throw new Error('etcd sent an empty snapshot')
+  const sum = createHash('sha256')
+  for await (const chunk of createReadStream(path, { end: size - SUM_BYTES - 1 })) sum.update(chunk)
+  const expected = Buffer.alloc(SUM_BYTES)
+  await file.read(expected, 0, SUM_BYTES, size - SUM_BYTES)
+  if (!sum.digest().equals(expected)) throw new Error('the snapshot does not match its checksum')
 }

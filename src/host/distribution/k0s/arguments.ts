@@ -14,7 +14,7 @@ import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { isForKubelet, labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
-import { ETCD_CLIENT_PORT } from '../kubernetes/paths.ts'
+import { ETCD_CLIENT_PORT, serverUrl } from '../kubernetes/paths.ts'
 import { fileHeader } from '../kubernetes/program/program-info.ts'
 import type { K0sPaths } from './paths.ts'
 import { K0S } from './program.ts'
@@ -29,7 +29,7 @@ export function k0sClusterConfig(
   const { self, servers, settings } = order
   const names = [self, ...servers].flatMap(({ name, address }) => [address, name])
   const lan = [machine.lanAddress, order.address ?? null].filter((address) => address !== null)
-  const clients = ['127.0.0.1', self.address].map((host) => clientUrl(host)).join(',')
+  const clients = ['127.0.0.1', self.address].map((host) => serverUrl(host, ETCD_CLIENT_PORT)).join(',')
   return {
     apiVersion: 'k0s.k0sproject.io/v1beta1',
     kind: 'ClusterConfig',
@@ -45,7 +45,7 @@ export function k0sClusterConfig(
           extraArgs: {
             name: self.name,
             'listen-client-urls': clients,
-            'advertise-client-urls': clientUrl(self.address),
+            'advertise-client-urls': serverUrl(self.address, ETCD_CLIENT_PORT),
             ...etcdTimingFlags(settings),
           },
         },
@@ -67,9 +67,6 @@ function etcdTimingFlags(settings: KubernetesSettings): Readonly<Record<string, 
     'election-timeout': String(heartbeatMs * ELECTION_HEARTBEATS),
   }
 }
-
-const clientUrl = (host: string): string =>
-  `https://${host.includes(':') ? `[${host}]` : host}:${ETCD_CLIENT_PORT}`
 
 /**
  * Configures kube-router for the mesh. WireGuard carries only packets between node addresses, so all pod traffic must

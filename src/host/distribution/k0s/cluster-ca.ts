@@ -3,16 +3,14 @@
  * serves it only to nodes that have joined, so members share it through the content store.
  */
 
-import { createHash } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { sha256Hex } from '../../base/files/checksum.ts'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
 import { noAuthority } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
 import type { K0sPaths } from './paths.ts'
-
-const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 export class ClusterCa {
   readonly #paths: K0sPaths
@@ -27,13 +25,13 @@ export class ClusterCa {
   /** Returns the SHA-256 of the CA certificate in k0s' data directory, or null if there is no certificate. */
   own(): string | null {
     const text = read(join(this.#paths.pki, 'ca.crt'))
-    return text === null ? null : sha256(text)
+    return text === null ? null : sha256Hex(text)
   }
 
   /** Returns the path of a local CA certificate that matches the hash in the plan, or null. */
   path({ clusterId }: KubernetesOrder): string | null {
     const candidates = [join(this.#paths.pki, 'ca.crt'), this.#paths.authority]
-    return candidates.find((path) => sha256(read(path) ?? '') === clusterId) ?? null
+    return candidates.find((path) => sha256Hex(read(path) ?? '') === clusterId) ?? null
   }
 
   /** Returns the CA certificate as PEM. If it is missing, this starts the download and throws a DatastoreError. */

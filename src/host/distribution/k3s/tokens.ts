@@ -2,9 +2,10 @@
  * Derives k3s' tokens from the plan's secrets and the datastore epoch. All servers share one server password, because
  * it also encrypts the CA keys in the datastore.
  */
-import { createHash, X509Certificate } from 'node:crypto'
+import { X509Certificate } from 'node:crypto'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
+import { sha256Hex } from '../../base/files/checksum.ts'
 
 export function serverPassword(secret: Uint8Array, epoch: number): string {
   return derive(secret, `k3s server token ${epoch}`)
@@ -33,16 +34,14 @@ export function caHash(pem: string): string | null {
     for (let steps = more.length; steps > 0; steps--) {
       const issuer = more.find((candidate) => last.checkIssued(candidate) && last.verify(candidate.publicKey))
       if (issuer === undefined) break
-      if (issuer.issuer === issuer.subject) return hex(issuer.raw)
+      if (issuer.issuer === issuer.subject) return sha256Hex(issuer.raw)
       last = issuer
     }
-    return hex(pem)
+    return sha256Hex(pem)
   } catch {
     return null
   }
 }
-
-const hex = (bytes: string | Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
 
 const derive = (secret: Uint8Array, purpose: string): string =>
   Buffer.from(hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 32)).toString('hex')

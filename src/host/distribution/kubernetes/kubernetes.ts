@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orders.ts'
+import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
@@ -45,14 +46,7 @@ import { fileIdentity, type InstalledProgram, install } from './program/program.
 import { SharedFiles } from './program/shared-files.ts'
 import { isHealthy, isReady, readinessProblems } from './readiness.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
-import {
-  digestOf,
-  lastStart,
-  noteStart,
-  readSnapshot,
-  readStarted,
-  writeStarted,
-} from './start/last-start.ts'
+import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
 import { type DesiredStart, restartReason } from './start/restart-reason.ts'
 import { ServerToJoin } from './start/server-to-join.ts'
 import { TokenChoice } from './start/token-choice.ts'
@@ -246,7 +240,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#reconciler.loop.addProblem(warning)
     this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
     const digestWith = (version: string | null): string =>
-      digestOf(this.#distro.restartFingerprint({ ...order, version }, context))
+      sha256Hex(this.#distro.restartFingerprint({ ...order, version }, context))
     const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
     return { ...context, program, started, alike: [null, context.version].map(digestWith) }
   }

@@ -1,9 +1,7 @@
 /** Reads and writes the files that muster manages for k3s and k0s. A header line marks the files as generated. */
 
-import { readFileSync } from 'node:fs'
 import { readFile, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import type { ZodType } from 'zod'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
@@ -43,14 +41,5 @@ export async function readIfExists(path: string): Promise<string | null> {
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return null
     throw error
-  }
-}
-
-/** Reads and validates a JSON file. Returns null if the file is missing, unreadable or invalid. */
-export function readJsonFile<T>(path: string, schema: ZodType<T>): T | null {
-  try {
-    return schema.parse(JSON.parse(readFileSync(path, 'utf8')))
-  } catch {
-    return null
   }
 }

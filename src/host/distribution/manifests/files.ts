@@ -11,9 +11,9 @@
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { errorCode } from '../../../core/base/error-text.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { nullIfMissing } from '../../base/files/read.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
 import { replaceFile } from '../kubernetes/program/program.ts'
 
@@ -44,10 +44,7 @@ export const manifestPath = (directory: ManifestDirectory, name: string): string
 
 /** Lists muster's manifests in the directory, including k0s manifests that are currently withdrawn. */
 export async function manifestNames({ kind, path }: ManifestDirectory): Promise<string[]> {
-  const entries = await readdir(path).catch((error: unknown): string[] => {
-    if (errorCode(error) === 'ENOENT') return []
-    throw error
-  })
+  const entries = (await nullIfMissing(readdir(path))) ?? []
   const names = entries.filter((entry) => entry.startsWith(PREFIX)).map((entry) => entry.slice(PREFIX.length))
   return kind === 'k0s' ? names : names.flatMap((name) => (name.endsWith('.yaml') ? name.slice(0, -5) : []))
 }

@@ -4,17 +4,18 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, readFileSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import type { OutputLog } from '../../base/log/output-log.ts'
 import { PRESENCE_MS } from '../timing.ts'
 
 export interface DetachedProcess {
   readonly pid: number
   readonly args: readonly string[]
-  readonly isAdopted: boolean
   /** The size of the log file when the process was started or adopted. */
   readonly logOffset: number
   /** When the process was started or adopted, in monotonic milliseconds. */
@@ -57,7 +58,6 @@ export async function startDetached(
   return {
     pid,
     args,
-    isAdopted: false,
     logOffset,
     since: performance.now(),
     isRunning,
@@ -78,11 +78,7 @@ export async function findProcess(isIt: (pid: number) => Promise<boolean>): Prom
 }
 
 export function commandLineOf(pid: number): string[] {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1)
-  } catch {
-    return []
-  }
+  return readTextOrNull(`/proc/${pid}/cmdline`)?.split('\0').slice(0, -1) ?? []
 }
 
 export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): DetachedProcess | null {
@@ -99,7 +95,6 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
   return {
     pid,
     args,
-    isAdopted: true,
     logOffset: log.size(),
     since: performance.now(),
     isRunning,
@@ -116,22 +111,18 @@ export async function identity(path: string): Promise<string | null> {
 
 /** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
 function startTimeOf(pid: number): string | null {
-  const fields = statOf(pid)
+  const fields = processStat(pid)
   const [state, startTime] = [fields[0], fields[19]]
   return state === 'Z' || state === 'X' || startTime === undefined ? null : startTime
 }
 
 /** Whether the process is a session leader, as every detached process is. */
-export const leadsSession = (pid: number): boolean => statOf(pid)[3] === String(pid)
+export const leadsSession = (pid: number): boolean => processStat(pid)[3] === String(pid)
 
-/** Fields of /proc/PID/stat, from the third on. */
-function statOf(pid: number): string[] {
-  let text: string
-  try {
-    text = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  } catch {
-    return []
-  }
+/** Returns the fields of /proc/PID/stat from the third on, or none if the process does not exist. */
+export function processStat(pid: number, root = '/'): string[] {
+  const text = readTextOrNull(join(root, `proc/${pid}/stat`))
+  if (text === null) return []
   // The second field, the name, may hold spaces and parentheses.
   return text.slice(text.lastIndexOf(')') + 2).split(' ')
 }

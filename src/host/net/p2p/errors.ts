@@ -1,12 +1,8 @@
-/** An error that prevents the network from starting. Errors after startup appear in `muster status` instead. */
-export class NetworkError extends Error {
-  override readonly name = 'NetworkError'
-  readonly code: 'MUSTER_E_ADDRESS' | 'MUSTER_E_PORT_TAKEN' | 'MUSTER_E_LISTEN'
-  readonly hint: string
+import { HintedError } from '../../../core/base/hinted-error.ts'
 
-  constructor(code: NetworkError['code'], message: string, hint: string) {
-    super(message)
-    this.code = code
-    this.hint = hint
-  }
+/** An error that prevents the network from starting. Errors after startup appear in `muster status` instead. */
+export class NetworkError extends HintedError<
+  'MUSTER_E_ADDRESS' | 'MUSTER_E_PORT_TAKEN' | 'MUSTER_E_LISTEN'
+> {
+  override readonly name = 'NetworkError'
 }

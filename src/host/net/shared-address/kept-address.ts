@@ -1,10 +1,10 @@
 /** Records the shared address and its interface (`card`) on a sole server, where the address outlives the daemon. */
-import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
+import { readJsonFile } from '../../base/files/json.ts'
 import { removeAddress } from './network-interface.ts'
 
 const keptSchema = z.strictObject({ address: z.string(), card: z.string() })
@@ -20,14 +20,7 @@ export async function removeKeptAddress(stateDirectory: string): Promise<string 
 /** Manages the file that records a non-expiring address, so that a later daemon run can remove the address. */
 export function keptFile(directory: string) {
   const path = join(directory, 'address.json')
-  const read = (): PlacedAddress | null => {
-    try {
-      return keptSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-    } catch {
-      return null
-    }
-  }
-  let known = read()
+  let known: PlacedAddress | null = readJsonFile(path, keptSchema)
   return {
     read: () => known,
     note: async (next: PlacedAddress): Promise<void> => {

@@ -1,8 +1,8 @@
 /** Reads and follows the logs of systemd units through journalctl. */
-import { readFileSync } from 'node:fs'
 import { execa } from 'execa'
 import * as z from 'zod'
 import { jsonOrNull } from '../../base/files/json.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import { textLines } from '../../base/files/text-lines.ts'
 import type { LogEvent } from '../../base/log/log.ts'
 import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
@@ -26,11 +26,7 @@ const eventSchema = z
 
 export function ownSystemdUnit(env: Readonly<Record<string, string | undefined>>): string | null {
   if (env.JOURNAL_STREAM === undefined) return null
-  try {
-    return /\/([\w@.\\-]+\.service)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? null
-  } catch {
-    return null
-  }
+  return /\/([\w@.\\-]+\.service)$/m.exec(readTextOrNull('/proc/self/cgroup') ?? '')?.[1] ?? null
 }
 
 export function journalReader(source: LogSource, units: readonly string[]): LogReader {

@@ -60,13 +60,9 @@ export function outputReader(source: LogSource, path: string): LogReader {
 const sizeOf = async (path: string): Promise<number> => (await stat(path).catch(() => null))?.size ?? 0
 
 async function bytesOf(path: string, from: number, to: number): Promise<Buffer> {
-  const file = await open(path, 'r').catch(() => null)
+  await using file = await open(path, 'r').catch(() => null)
   if (file === null) return Buffer.alloc(0)
-  try {
-    const bytes = Buffer.alloc(Math.max(0, to - from))
-    const { bytesRead } = await file.read(bytes, 0, bytes.length, from)
-    return bytes.subarray(0, bytesRead)
-  } finally {
-    await file.close()
-  }
+  const bytes = Buffer.alloc(Math.max(0, to - from))
+  const { bytesRead } = await file.read(bytes, 0, bytes.length, from)
+  return bytes.subarray(0, bytesRead)
 }

@@ -1,6 +1,7 @@
 /** Lists muster's own secrets for log redaction: keys, tokens, and passwords from the configuration. */
 import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
+import { percentDecoded } from '../../base/percent-decoded.ts'
 import { readKeys } from '../../base/s3/s3-keys.ts'
 import type { Identity } from '../../state/identity/identity.ts'
 import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
@@ -58,13 +59,5 @@ function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string
   const ofRegistries = [...os.registries.values()].flatMap(({ password }) => password?.reveal() ?? [])
   const ofEvents =
     events === null ? [] : [events.url.reveal(), ...(events.key === null ? [] : [events.key.reveal()])]
-  return [...inAddresses.flatMap((text) => [text, decoded(text)]), ...ofRegistries, ...ofEvents]
-}
-
-function decoded(text: string): string {
-  try {
-    return decodeURIComponent(text)
-  } catch {
-    return text
-  }
+  return [...inAddresses.flatMap((text) => [text, percentDecoded(text)]), ...ofRegistries, ...ofEvents]
 }

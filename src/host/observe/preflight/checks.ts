@@ -5,12 +5,12 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { access, constants } from 'node:fs/promises'
 import { delimiter, dirname, join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
 import { freeBytes } from '../../base/files/free-space.ts'
+import { isExecutable } from '../../base/files/read.ts'
 import { clusterCidrs } from '../../distribution/cluster-cidrs.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
@@ -104,11 +104,8 @@ async function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): 
 
 async function isInPath(program: string): Promise<boolean> {
   const directories = (process.env.PATH ?? '').split(delimiter).filter((directory) => directory !== '')
-  const found = directories.map((directory) => access(join(directory, program), constants.X_OK))
-  return await Promise.any(found).then(
-    () => true,
-    () => false,
-  )
+  for (const directory of directories) if (await isExecutable(join(directory, program))) return true
+  return false
 }
 
 async function etcdProgram({ cluster, etcd, mayServe }: PreflightConfig): Promise<HostProblem[]> {

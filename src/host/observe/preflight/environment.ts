@@ -1,10 +1,11 @@
 /** Defines the checks that only `muster doctor` runs. They never delay cluster bootstrap. */
-import { existsSync, globSync, readFileSync } from 'node:fs'
+import { existsSync, globSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem, ReportedProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { probeTcp } from '../../net/reachability.ts'
@@ -50,10 +51,10 @@ function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root
 }
 
 function controllersIn(root: string): readonly string[] | null {
-  const unified = textOf(join(root, 'sys/fs/cgroup/cgroup.controllers'))
+  const unified = readTextOrNull(join(root, 'sys/fs/cgroup/cgroup.controllers'))
   if (unified !== null) return unified.trim().split(/\s+/)
   // Fall back to cgroup v1. The columns of /proc/cgroups are name, hierarchy, num_cgroups and enabled.
-  const lines = textOf(join(root, 'proc/cgroups'))?.split('\n') ?? null
+  const lines = readTextOrNull(join(root, 'proc/cgroups'))?.split('\n') ?? null
   return (
     lines?.map((line) => line.split('\t')).flatMap(([name, , , on]) => (on === '1' && name ? [name] : [])) ??
     null
@@ -83,7 +84,7 @@ const NO_HARDWARE = /^(Software Watchdog|iamt_wdt)$/
 function checkWatchdog(root: string): CheckResult[] {
   if (!existsSync(join(root, 'sys/class'))) return []
   const all = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
-    const read = (name: string): string | null => textOf(join(directory, name))?.trim() ?? null
+    const read = (name: string): string | null => readTextOrNull(join(directory, name))?.trim() ?? null
     // Some kernels expose neither `identity` nor `state` in sysfs.
     return { name: read('identity') ?? 'unknown', isOn: read('state') !== 'inactive' }
   })
@@ -150,12 +151,4 @@ export async function checkRendezvous(wanted: {
 function endpointOf(address: Multiaddr): { readonly host: string; readonly port: number } {
   const [host, tcp] = address.getComponents()
   return { host: host?.value ?? '', port: Number(tcp?.value) }
-}
-
-function textOf(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return null
-  }
 }

@@ -4,6 +4,7 @@
  */
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
+import { readLimited } from '../../base/read-limited.ts'
 
 export const NEIGHBOUR_PROTOCOL = '/muster/neighbour/1'
 export const STREAMS_MAX = 2
@@ -41,12 +42,7 @@ export async function sendReport(stream: Stream, report: NeighbourReport): Promi
 export async function readReport(
   stream: AsyncIterable<{ readonly byteLength: number; subarray(): Uint8Array }>,
 ): Promise<NeighbourReport> {
-  const parts: Uint8Array[] = []
-  let length = 0
-  for await (const part of stream) {
-    length += part.byteLength
-    if (length > REPORT_BYTES_MAX) throw new RangeError(`more than ${REPORT_BYTES_MAX} bytes`)
-    parts.push(part.subarray())
-  }
-  return reportSchema.parse(JSON.parse(Buffer.concat(parts).toString('utf8')))
+  const bytes = await readLimited(stream, REPORT_BYTES_MAX)
+  if (bytes === null) throw new RangeError(`more than ${REPORT_BYTES_MAX} bytes`)
+  return reportSchema.parse(JSON.parse(bytes.toString('utf8')))
 }

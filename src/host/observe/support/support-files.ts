@@ -1,9 +1,9 @@
 /** Produces a machine's diagnostic files for a support archive, with secrets redacted from every source. */
-import { readFileSync } from 'node:fs'
 import { arch, availableParallelism, freemem, release, totalmem, uptime } from 'node:os'
 import * as z from 'zod'
 import type { ClusterEvent } from '../../../core/status/cluster-events.ts'
 import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import type { Journal, JournalQuery } from '../journal/journal.ts'
 import type { LogLine } from '../journal/log-line.ts'
 import type { Redactor } from '../journal/redactor.ts'
@@ -83,9 +83,5 @@ const versionsOf = ({ version, status }: SupportFilesOptions): object => ({
 })
 
 function systemName(): string | null {
-  try {
-    return /^PRETTY_NAME="?([^"\n]*)/m.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? null
-  } catch {
-    return null
-  }
+  return /^PRETTY_NAME="?([^"\n]*)/m.exec(readTextOrNull('/etc/os-release') ?? '')?.[1] ?? null
 }

@@ -1,6 +1,7 @@
 /** Detects this machine's OS update mechanism. Specific systems are tested first, because some share their tools. */
 import { join } from 'node:path'
 import * as z from 'zod'
+import { jsonOrNull } from '../../base/files/json.ts'
 import type { Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 import type { SlotKind, SlotsSettings } from '../slot-settings.ts'
@@ -64,12 +65,7 @@ const bootcSchema = z.object({
 /** Returns whether bootc can manage this host, which must run a container image without layered packages. */
 async function isImageBased(shell: Shell): Promise<boolean> {
   const { exitCode, stdout } = await shell.run('bootc', ['status', '--json'])
-  if (exitCode !== 0) return false
-  try {
-    return bootcSchema.safeParse(JSON.parse(stdout)).success
-  } catch {
-    return false
-  }
+  return exitCode === 0 && bootcSchema.safeParse(jsonOrNull(stdout)).success
 }
 
 /** Whether rpm-ostree did the last upgrade. bootc names slots by image, not commit, and would not recognise it. */

@@ -1,5 +1,6 @@
 /** Delegates OS slot operations to a user-supplied program. docs/systems.md defines the program's interface. */
 import * as z from 'zod'
+import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import {
   type ProgramResult,
   QUESTION_MS,
@@ -68,8 +69,7 @@ export class ExecTool implements SlotTool {
   static async start(program: string, shell: Shell): Promise<ExecTool> {
     const tool = new ExecTool(program, shell, NO_TRAITS)
     const { declares = {} } = await tool.#call('status', {}, statusSchema, QUESTION_MS)
-    const given = Object.fromEntries(Object.entries(declares).filter(([, value]) => value !== undefined))
-    return new ExecTool(program, shell, { ...NO_TRAITS, ...given })
+    return new ExecTool(program, shell, { ...NO_TRAITS, ...withoutUndefined(declares) })
   }
 
   async facts(): Promise<ToolFacts> {

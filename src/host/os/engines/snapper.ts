@@ -3,10 +3,10 @@
  * health-checker). An update creates a btrfs snapshot that boots next. health-checker then confirms or rolls back the
  * snapshot, based on plugins such as muster's (/usr/local/libexec/health-checker).
  */
-import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
 import type { ImageOrigin } from '../../../core/plan/os.ts'
+import { sha256Hex } from '../../base/files/checksum.ts'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { changed } from './rpm-ostree.ts'
@@ -31,8 +31,7 @@ const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
 const INDEX_CACHE = '/var/cache/zypp/raw'
 /** The transactional-update commands that install the newest packages from the repositories. */
 const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
-const sumOf = (parts: readonly string[]): string =>
-  createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 12)
+const sumOf = (parts: readonly string[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
 const STATE = '/var/lib/misc/health-check.state'
 /** Records the default snapshot as working, so that health-checker never returns to a snapshot that muster rejected. */

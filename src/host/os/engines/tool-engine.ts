@@ -5,9 +5,9 @@
  */
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
-import { errorCode } from '../../../core/base/error-text.ts'
 import { versionFrom } from '../../../core/plan/os.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
+import { nullIfMissing } from '../../base/files/read.ts'
 import {
   type Fallback,
   notInAnySlot,
@@ -292,14 +292,8 @@ export class ToolEngine implements SlotEngine {
 }
 
 async function readRecord(path: string): Promise<Record> {
-  let text: string
-  try {
-    text = await readFile(path, 'utf8')
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return EMPTY
-    throw error
-  }
-  return parseSlotRecord(path, text, recordSchema)
+  const text = await nullIfMissing(readFile(path, 'utf8'))
+  return text === null ? EMPTY : parseSlotRecord(path, text, recordSchema)
 }
 
 /** Returns the slot of the latest trial boot, under the name that the update tool gave it. */

@@ -3,12 +3,7 @@ import type { ImageOrigin } from '../../../core/plan/os.ts'
 import type { EngineTraits, Fallback, SlotStatus, StageTarget } from '../slot-engine.ts'
 
 /** A bootable OS version as the update tool reports it: a partition, deployment, snapshot or revision. */
-export interface ToolSlot {
-  readonly slot: string
-  readonly digest: string | null
-  readonly version: string | null
-  readonly state: SlotStatus['slots'][number]['state']
-}
+export type ToolSlot = Readonly<SlotStatus['slots'][number]>
 
 export interface ToolFacts {
   readonly booted: string | null

@@ -2,13 +2,14 @@
  * Runs the command of `muster run --all` in this machine's rollout step. The command may restart the daemon, so it runs
  * detached and writes to `ATTEMPT.log` and `ATTEMPT.code`. A missing exit code means that it was interrupted.
  */
-import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import { type GuardedCommandOrder, shownCommand } from '../../../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
 import type { GuardedCommandBegin } from '../../state/core-driver.ts'
 import type { HealthChecks } from '../rollout-step/health-checks.ts'
@@ -145,12 +146,8 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
   }
 
   const codeOf = (attempt: number): number | null => {
-    try {
-      const code = Number.parseInt(readFileSync(pathOf(attempt, 'code'), 'utf8'), 10)
-      return Number.isNaN(code) ? null : code
-    } catch {
-      return null
-    }
+    const code = Number.parseInt(readTextOrNull(pathOf(attempt, 'code')) ?? '', 10)
+    return Number.isNaN(code) ? null : code
   }
 
   const errorOf = (

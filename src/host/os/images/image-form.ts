@@ -1,5 +1,5 @@
 /** Detects the format of an image file from its magic numbers. */
-import { open } from 'node:fs/promises'
+import { readRange } from '../../base/files/file-part.ts'
 
 export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
 
@@ -19,7 +19,5 @@ export function imageFormOf(head: Buffer): ImageForm {
 }
 
 export async function imageFormAt(path: string): Promise<ImageForm> {
-  await using file = await open(path, 'r')
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(FORM_BYTES), 0, FORM_BYTES, 0)
-  return imageFormOf(buffer.subarray(0, bytesRead))
+  return imageFormOf(await readRange(path, 0, FORM_BYTES))
 }

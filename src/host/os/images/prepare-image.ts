@@ -3,11 +3,10 @@
  * system image from a container image or directory, and the other machines download that image by its digest.
  * A signature covers the file system image, or the container's manifest (or index) as the registry serves it.
  */
-import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Artefact } from '../../../core/file-sources.ts'
-import { sha256Of } from '../../base/files/checksum.ts'
+import { sha256Hex, sha256Of } from '../../base/files/checksum.ts'
 import { syncDirectory } from '../../base/files/durable-file.ts'
 import { type PreparedImage, SlotError } from '../slot-engine.ts'
 import { type ImageSource, parseSource } from '../sources/image-source.ts'
@@ -26,8 +25,8 @@ import {
   versionIn,
 } from './oci.ts'
 import { type ImageBlobs, layoutBlobs } from './registry/blobs.ts'
-import type { RegistrySettings } from './registry/reference.ts'
 import { registryBlobs } from './registry/registry.ts'
+import type { ResolveOptions } from './registry/resolve.ts'
 
 export interface PrepareRequest {
   readonly source: string
@@ -37,16 +36,12 @@ export interface PrepareRequest {
   readonly version: string | null
 }
 
-export interface PrepareOptions {
+export interface PrepareOptions extends ResolveOptions {
   /** A persistent working directory, so that downloads can resume after a daemon restart. */
   readonly directory: string
   readonly keys: readonly MinisignKey[]
-  readonly registries: ReadonlyMap<string, RegistrySettings>
-  readonly env: Readonly<Record<string, string | undefined>>
-  readonly signal: AbortSignal
   ensure(artefact: Artefact): Promise<string>
   readonly arch?: string
-  readonly backoffMs?: number
 }
 
 /** The subdirectory that caches layers pulled from a registry until the image is built. */
@@ -223,7 +218,7 @@ async function rootOf(
   options: PrepareOptions,
 ): Promise<OciManifest> {
   const root = await blobs.root()
-  const digest = createHash('sha256').update(root).digest('hex')
+  const digest = sha256Hex(root)
   if (wanted.digest !== null && wanted.digest !== digest) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',

@@ -3,9 +3,9 @@
  * every *standard* image, and handles `p2p:` and enabled k3s or k0s blocks (provider-kairos: bootstrap.go). The
  * providers for k3s, RKE2, kubeadm and others handle `cluster:` (kairos-sdk: clusterplugin).
  */
-import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The directories in which kairos-agent searches for providers. */
 export const DIRECTORIES: readonly string[] = [
@@ -21,15 +21,9 @@ export type CloudConfig = Readonly<Record<string, unknown>>
 export const CLUSTER_BLOCKS: readonly string[] = ['muster', 'p2p', ...DISTRIBUTIONS, 'kubevip', 'cluster']
 
 const providersIn = (root: string): readonly string[] =>
-  DIRECTORIES.flatMap((directory) => namesIn(join(root, directory)).map((name) => `${directory}/${name}`))
-
-function namesIn(directory: string): readonly string[] {
-  try {
-    return readdirSync(directory)
-  } catch {
-    return []
-  }
-}
+  DIRECTORIES.flatMap((directory) =>
+    readDirectoryOrEmpty(join(root, directory)).map((name) => `${directory}/${name}`),
+  )
 
 export const distributionIn = (blocks: CloudConfig): string | null =>
   DISTRIBUTIONS.find((key) => enabledSchema.safeParse(blocks[key]).success) ?? null

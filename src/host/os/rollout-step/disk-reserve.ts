@@ -31,15 +31,11 @@ export class DiskReserve {
   }
 
   async #take(): Promise<void> {
-    const file = await open(this.#path, 'w', 0o600)
-    try {
-      // Write random data, because zeros take no space on a compressing file system.
-      const chunk = randomBytes(Math.min(this.#bytes, CHUNK_BYTES))
-      for (let at = 0; at < this.#bytes; at += chunk.length) await file.write(chunk)
-      await file.sync()
-    } finally {
-      await file.close()
-    }
+    await using file = await open(this.#path, 'w', 0o600)
+    // Write random data, because zeros take no space on a compressing file system.
+    const chunk = randomBytes(Math.min(this.#bytes, CHUNK_BYTES))
+    for (let at = 0; at < this.#bytes; at += chunk.length) await file.write(chunk)
+    await file.sync()
   }
 
   #free(): Promise<void> {

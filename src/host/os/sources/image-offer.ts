@@ -13,12 +13,7 @@ import { imageFormAt } from '../images/image-form.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
 import { type PrepareOptions, prepareImage } from '../images/prepare-image.ts'
-import {
-  DOCKER_HUB,
-  type ImageReference,
-  parseReference,
-  type RegistrySettings,
-} from '../images/registry/reference.ts'
+import { DOCKER_HUB, type ImageReference, parseReference } from '../images/registry/reference.ts'
 import { resolveContainer } from '../images/registry/resolve.ts'
 import { SlotError } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
@@ -36,15 +31,10 @@ export interface OfferRequest {
 
 export type ImageOffer = Pick<OsTarget, 'version' | 'images'>
 
-export interface OfferOptions {
+export interface OfferOptions extends Omit<PrepareOptions, 'ensure'> {
   /** This machine's update mechanism. All other machines are assumed to use the same mechanism. */
   readonly kind: SlotKind
-  readonly directory: string
-  readonly keys: readonly MinisignKey[]
-  readonly registries: ReadonlyMap<string, RegistrySettings>
-  readonly env: Readonly<Record<string, string | undefined>>
   readonly content: Pick<Content, 'adoptLocal'>
-  readonly signal: AbortSignal
   bundled?(name: string): Promise<{
     readonly file: OfferedFile & { readonly what: string }
     readonly path: string
@@ -52,8 +42,6 @@ export interface OfferOptions {
   uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
   /** Pins a mutable reference, such as a branch, to its current commit. Absent if the update tool cannot do so. */
   pin?(ref: string): Promise<string>
-  readonly arch?: string
-  readonly backoffMs?: number
 }
 
 const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([

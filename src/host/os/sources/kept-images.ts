@@ -1,8 +1,8 @@
 /** Tracks the images to retain for peers: the current rollout's, and those prepared here, which have no origin URL. */
-import { readFileSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
+import { readJsonFile } from '../../base/files/json.ts'
 
 const OFFERED_MAX = 16
 /** Keep the latest prepared upgrade, and the one before in case the user retries it. Each takes gigabytes. */
@@ -21,7 +21,8 @@ export class KeptImages {
   constructor(path: string, keep: (sha256s: readonly string[]) => void) {
     this.#path = path
     this.#keep = keep
-    this.#kept = read(path)
+    // An unreadable file counts as empty, because the core names its images again.
+    this.#kept = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
     this.#notify()
   }
 
@@ -46,14 +47,5 @@ export class KeptImages {
 
   #notify(): void {
     this.#keep([...this.#kept.offered, ...this.#kept.ordered])
-  }
-}
-
-/** Loads the list of retained images. An unreadable file counts as empty, because the core names its images again. */
-function read(path: string): z.infer<typeof keptSchema> {
-  try {
-    return keptSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-  } catch {
-    return { offered: [], ordered: [] }
   }
 }

@@ -2,7 +2,6 @@
  * Receives resumable file uploads for upgrades. Partial uploads have their own directory, because the same file may
  * also be downloading. A file moves to the shared content store once its checksum is verified.
  */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { zstdDecompress } from 'node:zlib'
@@ -11,7 +10,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
-import { jsonOrNull } from '../../base/files/json.ts'
+import { readJsonFile } from '../../base/files/json.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { BlockIndex } from '../../downloads/blocks/block-index.ts'
 import { PieceWithGaps } from '../../downloads/blocks/blocks.ts'
@@ -66,7 +65,8 @@ export class Uploads {
     this.#options = options
     this.#parts = parts
     this.#record = join(options.directory, 'uploads.json')
-    this.#uploads = read(this.#record)
+    // An unreadable file counts as empty, so all partial uploads are then deleted.
+    this.#uploads = readJsonFile(this.#record, z.array(uploadSchema).max(UPLOADS_MAX)) ?? []
   }
 
   static async open(options: UploadsOptions): Promise<Uploads> {
@@ -262,17 +262,5 @@ async function unpacked(packed: Uint8Array): Promise<Buffer> {
     return await promisify(zstdDecompress)(packed, { maxOutputLength: UPLOAD_PIECE_BYTES })
   } catch (error) {
     throw refused(`a chunk of the file cannot be decompressed: ${errorText(error)}`)
-  }
-}
-
-/** Loads the list of uploads. An unreadable file counts as empty, so all partial uploads are then deleted. */
-function read(path: string): readonly Upload[] {
-  try {
-    return z
-      .array(uploadSchema)
-      .max(UPLOADS_MAX)
-      .parse(jsonOrNull(readFileSync(path, 'utf8')))
-  } catch {
-    return []
   }
 }

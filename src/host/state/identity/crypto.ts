@@ -18,6 +18,7 @@ import {
   verify,
 } from 'node:crypto'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
+import { setBounded } from '../../../core/base/bounded-map.ts'
 import { bytesOf } from '../../../core/base/codec.ts'
 import type { Crypto } from '../../../core/base/crypto.ts'
 import { digest, type NodeId } from '../../../core/base/ids.ts'
@@ -59,14 +60,7 @@ function publicKeyCache(): (id: NodeId) => KeyObject | null {
     const known = keys.get(id)
     const key = known ?? publicKeyOf(id)
     if (key === null) return null
-    keys.delete(id)
-    keys.set(id, key)
-    if (known === undefined && keys.size > KEYS_MAX) {
-      for (const oldest of keys.keys()) {
-        keys.delete(oldest)
-        break
-      }
-    }
+    setBounded(keys, id, key, KEYS_MAX)
     return key
   }
 }

@@ -5,10 +5,11 @@
  */
 
 import { hash } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Digest, digest } from '../../../core/base/ids.ts'
 import { HARDWARE_IDS_MAX, type HardwareIds } from '../../../core/membership/hardware-ids.ts'
+import { readDirectoryOrEmpty, readTextOrNull } from '../../base/files/read.ts'
 
 const BOOT_FILE = 'proc/sys/kernel/random/boot_id'
 const DMI_FILE = 'sys/class/dmi/id/product_uuid'
@@ -63,21 +64,13 @@ function hardwareIdsIn(
   files: readonly string[],
   isReal: (name: string) => boolean,
 ): Digest[] {
-  const ids = namesIn(join(root, directory))
+  const ids = readDirectoryOrEmpty(join(root, directory))
     .filter(isReal)
     .flatMap((name) => {
       const found = files.map((file) => readLine(join(root, directory, name, file)))
       return found.find((id) => id !== null && isSerial(id)) ?? []
     })
   return [...new Set(ids.map((id) => fingerprintOf(directory, id)))].sort().slice(0, HARDWARE_IDS_MAX)
-}
-
-function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory)
-  } catch {
-    return []
-  }
 }
 
 const isSerial = (id: string): boolean => id.length >= 6 && !isDefault(id.toLowerCase())
@@ -95,9 +88,5 @@ const isDefault = (id: string): boolean =>
   VENDOR_DEFAULTS.has(id) || new Set(id.replaceAll(/[-:]/g, '')).size === 1
 
 function readLine(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8').replaceAll('\0', '').trim()
-  } catch {
-    return null
-  }
+  return readTextOrNull(path)?.replaceAll('\0', '').trim() ?? null
 }

@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import * as z from 'zod'
 import { makeDirectoryDurably, writeDurably } from '../../../base/files/durable-file.ts'
-import { readJsonFile } from '../managed-files.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 
 const noteSchema = z.object({ version: z.literal(1), k3s: z.string().max(128) })
 

@@ -1,5 +1,5 @@
-/** Checks that a program is executable, and reads its architecture from its ELF header (elf(5)). */
-import { access, constants, open } from 'node:fs/promises'
+/** Reads a program's architecture from its ELF header (elf(5)). */
+import { readRange } from '../../../base/files/file-part.ts'
 
 export type Architecture = 'amd64' | 'arm64' | 'arm'
 
@@ -22,21 +22,8 @@ export function ownArchitecture(arch: string = process.arch): Architecture | nul
   }
 }
 
-export const isExecutable = (path: string): Promise<boolean> =>
-  access(path, constants.X_OK).then(
-    () => true,
-    () => false,
-  )
-
 export async function readProgramFormat(path: string): Promise<ProgramFormat> {
-  const file = await open(path, 'r')
-  try {
-    const bytes = Buffer.alloc(20)
-    const { bytesRead } = await file.read(bytes, 0, bytes.length, 0)
-    return programFormat(bytes.subarray(0, bytesRead))
-  } finally {
-    await file.close()
-  }
+  return programFormat(await readRange(path, 0, 20))
 }
 
 export function programFormat(head: Uint8Array): ProgramFormat {

@@ -48,13 +48,9 @@ export async function placeImages(
 }
 
 async function pathWithExtension({ images }: KubernetesPaths, name: string, path: string): Promise<string> {
-  const file = await open(path, 'r')
-  try {
-    const head = Buffer.alloc(4)
-    await file.read(head, 0, head.length, 0)
-    const extension = COMPRESSED.find(([begin]) => head.toString('hex').startsWith(begin))?.[1]
-    return join(images, extension === undefined ? plain(name) : `${name}${extension}`)
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r')
+  const head = Buffer.alloc(4)
+  await file.read(head, 0, head.length, 0)
+  const extension = COMPRESSED.find(([begin]) => head.toString('hex').startsWith(begin))?.[1]
+  return join(images, extension === undefined ? plain(name) : `${name}${extension}`)
 }

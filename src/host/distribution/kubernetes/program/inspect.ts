@@ -2,10 +2,11 @@
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
+import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
-import { type Architecture, isExecutable, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
 import { versionIn } from './program-info.ts'
 
 export interface ProgramFile {

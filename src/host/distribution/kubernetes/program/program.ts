@@ -8,6 +8,7 @@ import { basename, dirname, join } from 'node:path'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { moveDurably, syncDirectory } from '../../../base/files/durable-file.ts'
+import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import type { Progress } from '../../../downloads/content.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
@@ -24,7 +25,7 @@ import {
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { type Architecture, isExecutable, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
 import type { AskServers, ProgramRequest } from './from-servers.ts'
 import { versionIn } from './program-info.ts'

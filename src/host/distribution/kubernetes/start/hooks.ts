@@ -9,8 +9,8 @@ import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { anonymousFile, readTail } from '../../../base/files/anonymous-file.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 import { HOOK_MS } from '../../timing.ts'
-import { readJsonFile } from '../managed-files.ts'
 import { hookFailed } from '../problems/kubernetes-problems.ts'
 
 export interface Hooks {

@@ -1,12 +1,11 @@
 /** Records the settings of the last start, to decide whether a restart is needed, since k3s hides its command line. */
-import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { syncFiles, writeDurably } from '../../../base/files/durable-file.ts'
-import { readJsonFile } from '../managed-files.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 
 const startedSchema = z.object({
   version: z.literal(1),
@@ -55,8 +54,6 @@ export async function noteStart(
   if (role === 'agent') await writeDurably(join(state, 'authority.json'), text)
   await writeStarted(state, started)
 }
-
-export const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const pathIn = (state: string): string => join(state, 'started.json')
 

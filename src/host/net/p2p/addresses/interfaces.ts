@@ -1,6 +1,6 @@
 /** Classifies network interfaces by name as pod, virtual or VPN interfaces. */
-import { readFileSync } from 'node:fs'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
+import { readTextOrNull } from '../../../base/files/read.ts'
 
 export type Interfaces = Readonly<Record<string, readonly NetworkInterfaceInfo[] | undefined>>
 
@@ -31,9 +31,5 @@ export function addressesOn(
 }
 
 export function interfaceAttribute(name: string, file: 'type' | 'mtu' | 'ifindex'): string | null {
-  try {
-    return readFileSync(`/sys/class/net/${name}/${file}`, 'utf8').trim()
-  } catch {
-    return null
-  }
+  return readTextOrNull(`/sys/class/net/${name}/${file}`)?.trim() ?? null
 }

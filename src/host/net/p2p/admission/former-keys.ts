@@ -1,8 +1,8 @@
 /** Stores the keys of old network tokens, so that members that were off during a rotation can still connect. */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 
 const FILE = 'former-keys.json'
 /** The number of keys to keep. It is small because an incoming connection may be tested against every key. */
@@ -23,13 +23,8 @@ const schema = z.array(
 
 /** Returns the stored keys, oldest first, or none if the file is missing or damaged. */
 export function readFormerKeys(directory: string): NetworkKey[] {
-  try {
-    return schema
-      .parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
-      .map(({ psk, mdnsTag }) => ({ psk: Buffer.from(psk, 'hex'), mdnsTag }))
-  } catch {
-    return []
-  }
+  const stored = readJsonFile(join(directory, FILE), schema) ?? []
+  return stored.map(({ psk, mdnsTag }) => ({ psk: Buffer.from(psk, 'hex'), mdnsTag }))
 }
 
 export async function saveFormerKeys(directory: string, keys: readonly NetworkKey[]): Promise<void> {

@@ -1,4 +1,5 @@
 /** Holds the private network's pre-shared keys: the current key, and old keys for members that missed a rotation. */
+import { setBounded } from '../../../../core/base/bounded-map.ts'
 
 const KNOWN_MAX = 4_096
 
@@ -40,10 +41,7 @@ export class Keyring {
   forDial(address: string): Uint8Array {
     const last = this.#dialled.get(address)
     const index = last === undefined ? 0 : (last.index + (last.hasWorked ? 0 : 1)) % this.#keys.length
-    this.#dialled.delete(address)
-    this.#dialled.set(address, { index, hasWorked: false })
-    const [oldest] = this.#dialled.keys()
-    if (this.#dialled.size > KNOWN_MAX && oldest !== undefined) this.#dialled.delete(oldest)
+    setBounded(this.#dialled, address, { index, hasWorked: false }, KNOWN_MAX)
     return this.#keys[index] ?? this.#keys[0]
   }
 

@@ -6,9 +6,9 @@ import { createHash } from 'node:crypto'
 import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { execa } from 'execa'
-import { errorCode } from '../../../../core/base/error-text.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../base/files/durable-file.ts'
 import { freeBytes } from '../../../base/files/free-space.ts'
+import { nullIfMissing } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readSuperblock, type Superblock } from './superblock.ts'
@@ -50,8 +50,8 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     if (point !== undefined && (await mountMode(point)) !== null) await checkpoint(point)
   }
   return {
-    read: (path) => orNull(readFile(path)),
-    size: async (path) => (await orNull(stat(path)))?.size ?? null,
+    read: (path) => nullIfMissing(readFile(path)),
+    size: async (path) => (await nullIfMissing(stat(path)))?.size ?? null,
     free: freeBytes,
     superblock: readSuperblock,
     digest: (path) => digestOf(path),
@@ -80,15 +80,6 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
   }
 }
 
-async function orNull<T>(reading: Promise<T>): Promise<T | null> {
-  try {
-    return await reading
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return null
-    throw error
-  }
-}
-
 async function digestOf(path: string): Promise<string> {
   const hash = createHash('sha256')
   for await (const chunk of chunksOf(path)) hash.update(chunk)
@@ -99,15 +90,11 @@ async function digestOf(path: string): Promise<string> {
 async function copy(from: string, to: string): Promise<string> {
   await rm(to, { force: true })
   await copyFile(from, to)
-  const target = await open(to, 'r+')
-  try {
-    await target.chmod(0o600)
-    const [digest] = await Promise.all([digestOfSame(from, to), target.sync()])
-    await syncDirectory(dirname(to))
-    return digest
-  } finally {
-    await target.close()
-  }
+  await using target = await open(to, 'r+')
+  await target.chmod(0o600)
+  const [digest] = await Promise.all([digestOfSame(from, to), target.sync()])
+  await syncDirectory(dirname(to))
+  return digest
 }
 
 async function digestOfSame(from: string, to: string): Promise<string> {
@@ -166,12 +153,8 @@ export async function seal(path: string, { label, uuid }: Superblock): Promise<v
       'the image must be an ext2, ext3 or ext4 file system, and e2fsprogs must be installed',
     )
   }
-  const file = await open(path, 'r+')
-  try {
-    await file.sync()
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r+')
+  await file.sync()
 }
 
 async function whileWritable<T>(mountPoint: string, action: () => Promise<T>): Promise<T> {
@@ -192,7 +175,7 @@ const RECOVERY_DEVICE = '/dev/disk/by-label/COS_RECOVERY'
 
 async function whileRecoveryIsWritable<T>(mountPoint: string, action: () => Promise<T>): Promise<T | null> {
   if ((await mountMode(mountPoint)) !== null) return await whileWritable(mountPoint, action)
-  if ((await orNull(stat(RECOVERY_DEVICE))) === null) return null
+  if ((await nullIfMissing(stat(RECOVERY_DEVICE))) === null) return null
   return await whileMounted(RECOVERY_DEVICE, mountPoint, 'rw', action)
 }
 

@@ -2,8 +2,8 @@
  * Reads the label and UUID of an ext2/3/4 image from its superblock (Linux: fs/ext4/ext4.h). The label identifies the
  * slot. The UUID is the first half of the image's digest, and identifies the image.
  */
-import { open } from 'node:fs/promises'
-import { errorCode } from '../../../../core/base/error-text.ts'
+import { readRange } from '../../../base/files/file-part.ts'
+import { nullIfMissing } from '../../../base/files/read.ts'
 
 export interface Superblock {
   readonly label: string
@@ -20,8 +20,8 @@ const LENGTH = LABEL_AT + LABEL_BYTES
 
 /** Returns null if the file is missing, is too short, or is not an ext file system. */
 export async function readSuperblock(path: string, begin = 0): Promise<Superblock | null> {
-  const bytes = await readAt(path, begin + SUPERBLOCK_AT, LENGTH)
-  return bytes === null ? null : parseSuperblock(bytes)
+  const bytes = await nullIfMissing(readRange(path, begin + SUPERBLOCK_AT, LENGTH))
+  return bytes === null || bytes.length < LENGTH ? null : parseSuperblock(bytes)
 }
 
 function parseSuperblock(bytes: Uint8Array): Superblock | null {
@@ -38,19 +38,3 @@ export const uuidOfDigest = (digest: string): string => uuidText(digest.slice(0,
 
 const uuidText = (hex: string): string =>
   [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20, 32)].join('-')
-
-async function readAt(path: string, position: number, length: number): Promise<Uint8Array | null> {
-  let file: Awaited<ReturnType<typeof open>>
-  try {
-    file = await open(path, 'r')
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return null
-    throw error
-  }
-  try {
-    const { bytesRead, buffer } = await file.read(Buffer.alloc(length), 0, length, position)
-    return bytesRead < length ? null : buffer
-  } finally {
-    await file.close()
-  }
-}

@@ -6,6 +6,7 @@ import type { IncomingMessage } from 'node:http'
 import { request } from 'node:https'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../base/files/json.ts'
+import { readLimited } from '../../../base/read-limited.ts'
 import { FINAL_STATUS, reasonOf, redactedUrl, secureAgent } from '../../../downloads/origin.ts'
 import { retryAfterMs, retryAfterText } from '../../../downloads/retry-after.ts'
 import { DOCUMENT_BYTES_MAX } from '../oci.ts'
@@ -163,20 +164,11 @@ const loginRequired = (host: string): RegistryError =>
   new RegistryError(`it requires credentials, and os.registries has none for ${host}`, true)
 
 export async function readBounded(response: IncomingMessage): Promise<Buffer> {
-  const chunks: Uint8Array[] = []
-  let length = 0
-  try {
-    for await (const chunk of response) {
-      const bytes = chunk as Uint8Array
-      length += bytes.length
-      if (length > DOCUMENT_BYTES_MAX) throw new RegistryError('it sends a document that is too long', true)
-      chunks.push(bytes)
-    }
-  } catch (error) {
-    if (error instanceof RegistryError) throw error
+  const bytes = await readLimited(response, DOCUMENT_BYTES_MAX).catch((error: unknown) => {
     throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
-  }
-  return Buffer.concat(chunks)
+  })
+  if (bytes === null) throw new RegistryError('it sends a document that is too long', true)
+  return bytes
 }
 
 export const LIMITED = 'too many requests'

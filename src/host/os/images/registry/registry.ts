@@ -2,13 +2,13 @@
  * Pulls container images from a registry (opencontainers/distribution-spec), over HTTPS only. Interrupted
  * downloads resume, even after a daemon restart.
  */
-import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, open, rename, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode, errorText } from '../../../../core/base/error-text.ts'
+import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../downloads/origin.ts'
 import { SlotError } from '../../slot-engine.ts'
 import type { OciDescriptor } from '../oci.ts'
@@ -151,7 +151,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
 
   const root = async (): Promise<Uint8Array> => {
     const bytes = await getDocument(`manifests/${target}`, { accept: ACCEPTED })
-    const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    const found = `sha256:${sha256Hex(bytes)}`
     if (digest !== null && found !== digest) throw damaged(name, digest)
     return bytes
   }
@@ -161,7 +161,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
     const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
     const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED } : {})
-    const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    const found = `sha256:${sha256Hex(bytes)}`
     if (found !== descriptor.digest) throw damaged(name, descriptor.digest)
     return bytes
   }

@@ -1,6 +1,6 @@
 /** Resolves a container image's tag to its top-level digest and the digest for each architecture. */
-import { createHash } from 'node:crypto'
 import { join } from 'node:path'
+import { sha256Hex } from '../../../base/files/checksum.ts'
 import { parseConfig, parseDocument, versionIn } from '../oci.ts'
 import type { ImageReference, RegistrySettings } from './reference.ts'
 import { registryBlobs } from './registry.ts'
@@ -34,7 +34,7 @@ export async function resolveContainer(
     ...(backoffMs === undefined ? {} : { backoffMs }),
   })
   const root = await blobs.root()
-  const digest = createHash('sha256').update(root).digest('hex')
+  const digest = sha256Hex(root)
   const document = parseDocument(root, blobs.name)
   if (document.kind === 'index') {
     const images = document.manifests.flatMap(({ digest: of, platform }) =>
