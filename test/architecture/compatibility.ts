@@ -1,6 +1,6 @@
 /**
- * Code that only serves a neighbour with an older muster has this tag in its comment, with the number of the last
- * release that needs it. A search for a phrase would find nothing once somebody rewords the comments.
+ * Finds obsolete compatibility code. Code that only supports an older muster has a tag in its comment, with the last
+ * release that needs the code. Unlike a phrase, the tag survives a rewording of the comment.
  */
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
@@ -16,7 +16,7 @@ export const compatibilityErrors = (oldest: number, source: SourceFile): RuleVio
             violationAt(
               source,
               start,
-              `this serves release ${release}, which is no neighbour any more: delete it`,
+              `this code is for release ${release}, which is no longer supported: delete it`,
             ),
           ]
         : []

@@ -1,41 +1,41 @@
-/** What each part may import. Anything else fails, so that a new part or package is a decision. */
+/** Defines what each component may import. Any other import fails, so that new dependencies are deliberate. */
 import { posix } from 'node:path'
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
-interface Room {
-  /** The first room that fits a file is the file's. */
-  readonly is: RegExp
-  /** Files of this project, beside its own. */
+interface Component {
+  /** Matches the component's files. A file belongs to the first component that matches. */
+  readonly files: RegExp
+  /** The files of other components that this component may import. */
   readonly from: RegExp
-  /** Packages, and modules of Node. */
+  /** The packages and Node.js modules that this component may import. */
   readonly packages: RegExp
 }
 
 const ANY = /./
 const NONE = /^$/
 
-const orOfHost = (others: RegExp, files: readonly string[]): RegExp =>
+const orHostFiles = (others: RegExp, files: readonly string[]): RegExp =>
   new RegExp(`${others.source}|^src/host/(${files.join('|')})\\.ts$`)
 
-export const ROOMS: Readonly<Record<string, Room>> = {
+export const COMPONENTS: Readonly<Record<string, Component>> = {
   core: {
-    is: /^src\/(features\/[\w-]+\/)?core\//,
+    files: /^src\/(features\/[\w-]+\/)?core\//,
     from: NONE,
     packages: /^(zod|@ipld\/dag-cbor|multiformats\/.*|@noble\/hashes\/.*)$/,
   },
-  // The host's one place that knows the settings: it makes a node of its parts.
+  // The daemon wires the host's components together, so it is the only host code that reads the configuration.
   daemon: {
-    is: /^src\/host\/daemon(\/|\.ts$)/,
+    files: /^src\/host\/daemon(\/|\.ts$)/,
     from: /^src\/(core|host)\/|^src\/config\.ts$/,
     packages: ANY,
   },
-  host: { is: /^src\/host\//, from: /^src\/core\//, packages: ANY },
-  // What never runs in the daemon: most of it on a laptop.
-  tools: { is: /^src\/tools\//, from: /^src\/(core|host)\//, packages: ANY },
-  // Parsers and defaults that the host already has.
+  host: { files: /^src\/host\//, from: /^src\/core\//, packages: ANY },
+  // Tools never run in the daemon. Most of them run on the operator's computer.
+  tools: { files: /^src\/tools\//, from: /^src\/(core|host)\//, packages: ANY },
+  // The configuration reuses some of the host's parsers and defaults.
   config: {
-    is: /^src\/config(\/|\.ts$)/,
-    from: orOfHost(/^src\/(core|host\/base)\//, [
+    files: /^src\/config(\/|\.ts$)/,
+    from: orHostFiles(/^src\/(core|host\/base)\//, [
       'os/encrypted-layout/.*',
       'net/p2p/addresses/addresses',
       'net/p2p/errors',
@@ -47,11 +47,11 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     ]),
     packages: ANY,
   },
-  // A thin client of the daemon. `up` starts one, and both name processes, tell errors apart, and write ages
-  // alike. `reset`, `doctor`, `boot` and `disk` work without one, as does a trial whose muster does not start.
+  // The CLI is a thin client, which shares process IDs, error types and formatting with the daemon. `up` starts a
+  // daemon. `reset`, `doctor`, `boot`, `disk` and the rollback of a failed trial boot work without a daemon.
   cli: {
-    is: /^src\/cli\//,
-    from: orOfHost(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
+    files: /^src\/cli\//,
+    from: orHostFiles(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
       'api/answer-schemas',
       'api/client',
       'api/http',
@@ -82,31 +82,31 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     ]),
     packages: ANY,
   },
-  featureCli: { is: /^src\/features\/([\w-]+\/cli\/|cli\.ts$)/, from: /^src\//, packages: ANY },
+  featureCli: { files: /^src\/features\/([\w-]+\/cli\/|cli\.ts$)/, from: /^src\//, packages: ANY },
   // The daemon loads this code, so it must not pull in the CLI.
   feature: {
-    is: /^src\/features\/(?![\w-]+\/cli\/)/,
+    files: /^src\/features\/(?![\w-]+\/cli\/)/,
     from: /^src\/(core|host|config|tools)\b/,
     packages: ANY,
   },
-  main: { is: /^src\/main\.ts$/, from: /^src\/|^package\.json$/, packages: ANY },
-  sim: { is: /^sim\//, from: /^src\//, packages: ANY },
-  // It shares the simulator's random numbers and flags.
-  lab: { is: /^lab\//, from: /^(src|sim)\//, packages: ANY },
+  main: { files: /^src\/main\.ts$/, from: /^src\/|^package\.json$/, packages: ANY },
+  sim: { files: /^sim\//, from: /^src\//, packages: ANY },
+  // The lab uses the simulator's random number generator and flags.
+  lab: { files: /^lab\//, from: /^(src|sim)\//, packages: ANY },
   test: {
-    is: /^test\//,
+    files: /^test\//,
     from: /^(src|sim|lab|scripts)\/|^package\.json$|^vitest\.config\.ts$/,
     packages: ANY,
   },
-  // The manual pages are made from the verbs, and packages have the files that `image build` puts into a system.
-  scripts: { is: /^scripts\//, from: /^package\.json$|^src\/(cli|tools\/system)\//, packages: ANY },
+  // Man pages are generated from the commands, and packages contain the files that `image build` installs.
+  scripts: { files: /^scripts\//, from: /^package\.json$|^src\/(cli|tools\/system)\//, packages: ANY },
 }
 
 /**
- * The lowest first; files beside these folders stand on top. Elections must not learn about Kubernetes
- * because it is an import away. Types may come from anywhere: the state is made of all parts.
+ * The layers of src/core, lowest first. Files directly in src/core form the top layer. A layer must not import
+ * values from a higher layer. Type imports are exempt, because the node's state includes the types of all layers.
  */
-const FLOORS: readonly (readonly string[])[] = [
+const CORE_LAYERS: readonly (readonly string[])[] = [
   ['base'],
   ['kubernetes'],
   ['old-formats'],
@@ -125,17 +125,17 @@ const FLOORS: readonly (readonly string[])[] = [
   ['shutdown'],
 ]
 
-/** @returns null for what is not of the core; -1 for a folder without a floor */
-function floorOf(path: string): number | null {
+/** @returns null outside src/core, and -1 for a folder that belongs to no layer */
+function coreLayerOf(path: string): number | null {
   const [, folder] = /^src\/core\/(?:([^/]+)\/)?/.exec(path) ?? [null, null]
   if (folder === null) return null
-  return folder === undefined ? FLOORS.length : FLOORS.findIndex((floor) => floor.includes(folder))
+  return folder === undefined ? CORE_LAYERS.length : CORE_LAYERS.findIndex((layer) => layer.includes(folder))
 }
 
-export function floorErrors(source: SourceFile): RuleViolation[] {
-  const own = floorOf(source.path)
+export function coreLayerErrors(source: SourceFile): RuleViolation[] {
+  const own = coreLayerOf(source.path)
   if (own === null) return []
-  if (own < 0) return [violationAt(source, 0, 'its folder is on no floor that the import rules know')]
+  if (own < 0) return [violationAt(source, 0, 'the folder is missing from CORE_LAYERS')]
   const { staticImports, staticExports } = source.module
   const values = [
     ...staticImports
@@ -149,13 +149,15 @@ export function floorErrors(source: SourceFile): RuleViolation[] {
   ]
   return values.flatMap(({ to, start }) => {
     const target = posix.join(posix.dirname(source.path), to)
-    const isUp = to.startsWith('.') && (floorOf(target) ?? 0) > own
-    return isUp ? [violationAt(source, start, `it must not use ${target}, which is a floor above it`)] : []
+    const isHigher = to.startsWith('.') && (coreLayerOf(target) ?? 0) > own
+    return isHigher
+      ? [violationAt(source, start, `this file must not use ${target}, which is in a higher layer`)]
+      : []
   })
 }
 
-/** The lowest first. Each imports only those before it, types included (docs/architecture.md). */
-const LAYERS = [
+/** The layers of src/host, lowest first. Even types must not come from a higher layer (docs/architecture.md). */
+const HOST_LAYERS = [
   'base',
   'state',
   'net',
@@ -168,10 +170,10 @@ const LAYERS = [
   'daemon',
 ]
 
-/** @returns null for what is not of the host; -1 for a folder that is no layer */
-function layerOf(path: string): number | null {
+/** @returns null outside src/host, and -1 for a folder that belongs to no layer */
+function hostLayerOf(path: string): number | null {
   const folder = /^src\/host\/([\w-]+)/.exec(path)?.[1]
-  return folder === undefined ? null : LAYERS.indexOf(folder)
+  return folder === undefined ? null : HOST_LAYERS.indexOf(folder)
 }
 
 /** The only imports from the base into src/features: each entry point runs one list. */
@@ -199,21 +201,25 @@ function crossesFeatureBoundary(path: string, target: string): boolean {
 }
 
 export function importErrors(source: SourceFile): RuleViolation[] {
-  const own = Object.entries(ROOMS).find(([, { is }]) => is.test(source.path))
-  if (own === undefined) return [violationAt(source, 0, 'it is in no room that the import rules know')]
-  const [name, room] = own
-  const faults: RuleViolation[] = []
-  const layer = layerOf(source.path)
-  if (layer === -1) return [violationAt(source, 0, 'its folder is none of the host’s layers')]
+  const own = Object.entries(COMPONENTS).find(([, { files }]) => files.test(source.path))
+  if (own === undefined) return [violationAt(source, 0, 'the file belongs to no component')]
+  const [name, component] = own
+  const violations: RuleViolation[] = []
+  const layer = hostLayerOf(source.path)
+  if (layer === -1) return [violationAt(source, 0, 'the folder is missing from HOST_LAYERS')]
   const check = (specifier: string, offset: number): void => {
     const isFile = specifier.startsWith('.')
     const target = isFile ? posix.join(posix.dirname(source.path), specifier) : specifier
     if (FEATURE_LISTS[source.path] === target) return
-    const isAllowed = isFile ? room.is.test(target) || room.from.test(target) : room.packages.test(target)
+    const isAllowed = isFile
+      ? component.files.test(target) || component.from.test(target)
+      : component.packages.test(target)
     if (!isAllowed || crossesFeatureBoundary(source.path, target))
-      faults.push(violationAt(source, offset, `${name} must not import ${target}`))
-    else if (layer !== null && (layerOf(target) ?? 0) > layer)
-      faults.push(violationAt(source, offset, `it must not import ${target}, which is a layer above it`))
+      violations.push(violationAt(source, offset, `${name} must not import ${target}`))
+    else if (layer !== null && (hostLayerOf(target) ?? 0) > layer)
+      violations.push(
+        violationAt(source, offset, `this file must not import ${target}, which is in a higher layer`),
+      )
   }
   const { staticImports, staticExports, dynamicImports } = source.module
   for (const { moduleRequest, start } of staticImports) check(moduleRequest.value, start)
@@ -225,9 +231,9 @@ export function importErrors(source: SourceFile): RuleViolation[] {
     const literal = /^(['"])(.*)\1$/s.exec(text)?.[2]
     if (literal !== undefined) check(literal, start)
     else if (source.path.startsWith('src/'))
-      faults.push(
-        violationAt(source, start, `${name} must not import what it computes: no tool can follow it`),
+      violations.push(
+        violationAt(source, start, `${name} must not import a computed path: no tool can follow it`),
       )
   }
-  return faults
+  return violations
 }

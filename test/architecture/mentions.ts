@@ -1,15 +1,15 @@
-/** Comments and pages refer only to files of this repository and rules of the protocol that exist. */
+/** Checks that comments and docs refer only to files and protocol rules that exist. */
 import { globSync, readFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
-/** Says what each rule is. */
-const RULEBOOK = 'docs/protocol.md'
+/** The document that defines the numbered protocol rules. */
+const PROTOCOL_DOC = 'docs/protocol.md'
 
 export interface KnownReferences {
-  /** Below the root. */
+  /** Relative to the repository root. */
   readonly files: readonly string[]
-  /** Of all pages, as links name them: `docs/protocol.md#words`. */
+  /** The headings of all docs, as link targets: `docs/protocol.md#words`. */
   readonly headings: ReadonlySet<string>
   readonly rules: ReadonlySet<number>
   /** Every identifier of the sources that is written like `countVotes` or `PRIORITIES`. */
@@ -21,22 +21,22 @@ export interface DocPage {
   readonly text: string
 }
 
-/** Without other projects' files, which bear their name (`k0s: docs/nllb.md`), and without dist. */
+/** Matches file names, except in dist and after the name of another project (`k0s: docs/nllb.md`). */
 const FILE = /(?<![\w./*-])(?<!\w: )(?!dist\/)[\w./-]*\w\.(?:ts|mjs|md)\b/g
 const RULES = /\brules?[\s*]+(\d+(?:(?:,|[\s*]+(?:and|to))[\s*]+\d+)*)/gi
 const LINK = /\]\(([^)#:\s]*)(#[^)\s]+)?\)/g
-/** In backticks: below a folder of this repository, or a source file by the end of its path. */
+/** Matches a path in backticks: either a repository path, or the suffix of a source file's path. */
 const PATH = /`((?:src|test|sim|lab|scripts|docs|config|\.ci|\.github)\/[\w./-]*\w|\w[\w./-]*\.ts)\/?`/g
 const NAME = /\b(?:[a-z]+[A-Z]\w*|[A-Z][A-Z_]{3,})\b/g
-/** The other pages name keys and variables of other programs. */
-const ABOUT_THE_SOURCES = [RULEBOOK, 'docs/developing.md', 'docs/architecture.md']
+/** The docs whose identifiers are checked. Other docs mention keys and variables of other programs. */
+const DEVELOPER_DOCS = [PROTOCOL_DOC, 'docs/developing.md', 'docs/architecture.md']
 const HEADING = /^#+ (.+)$/gm
 
 export function readKnown(root: string, sources: readonly SourceFile[]): KnownReferences {
   const files = ['*', '{src,test,sim,lab,scripts,docs,config,.ci,.github}/**/*'].flatMap((at) =>
     globSync(at, { cwd: root }),
   )
-  const rows = readFileSync(join(root, RULEBOOK), 'utf8').matchAll(/^\| (\d+) \|/gm)
+  const rows = readFileSync(join(root, PROTOCOL_DOC), 'utf8').matchAll(/^\| (\d+) \|/gm)
   const headings = readPages(root).flatMap(({ path, text }) =>
     [...text.matchAll(HEADING)].map(([, heading = '']) => `${path}#${anchorOf(heading)}`),
   )
@@ -44,7 +44,7 @@ export function readKnown(root: string, sources: readonly SourceFile[]): KnownRe
     files,
     headings: new Set(headings),
     rules: new Set([...rows].map(([, number]) => Number(number))),
-    // Without the tests, which plant names that are not there.
+    // Skip the architecture tests, whose fixtures contain nonexistent names.
     names: new Set(
       sources.flatMap(({ path, text }) =>
         path.startsWith('test/architecture/') ? [] : (text.match(NAME) ?? []),
@@ -53,7 +53,7 @@ export function readKnown(root: string, sources: readonly SourceFile[]): KnownRe
   }
 }
 
-/** As GitHub makes it: `## Old & new` becomes `#old--new`. */
+/** Builds a heading's anchor as GitHub does: `## Old & new` becomes `#old--new`. */
 const anchorOf = (heading: string): string =>
   heading
     .toLowerCase()
@@ -73,14 +73,12 @@ export function mentionErrors({ files, rules }: KnownReferences, source: SourceF
   return source.comments.flatMap(({ start, value }) => [
     ...[...value.matchAll(FILE)]
       .filter(([name]) => !isAmong(files, name.replace(/^(\.\.?\/)+/, '')))
-      .map(({ 0: name, index }) =>
-        violationAt(source, start + index, `no file of this repository is ${name}`),
-      ),
+      .map(({ 0: name, index }) => violationAt(source, start + index, `this repository has no file ${name}`)),
     ...missingRules(rules, value).map(([rule, at]) => violationAt(source, start + at, noRule(rule))),
   ])
 }
 
-/** A page's links lead somewhere, too. */
+/** Finds broken links, paths, identifiers and rule numbers in a Markdown file. */
 export function pageErrors(
   { files, headings, rules, names }: KnownReferences,
   { path, text }: DocPage,
@@ -90,16 +88,16 @@ export function pageErrors(
     anchor,
   }))
   const paths = [...text.matchAll(PATH)].map(([, name = '']) => name)
-  const named = ABOUT_THE_SOURCES.includes(path)
+  const named = DEVELOPER_DOCS.includes(path)
     ? [...text.matchAll(/`(\w+)`/g)].flatMap(([, word = '']) => word.match(NAME) ?? [])
     : []
   return [
     ...[...paths.filter((name) => !isAmong(files, name)), ...named.filter((name) => !names.has(name))].map(
-      (name) => `${path} names ${name}, which is not there`,
+      (name) => `${path} names ${name}, which does not exist`,
     ),
     ...links
       .filter(({ file, anchor }) => !files.includes(file) || (anchor !== '' && !headings.has(file + anchor)))
-      .map(({ file, anchor }) => `${path} links to ${file}${anchor}, which is not there`),
+      .map(({ file, anchor }) => `${path} links to ${file}${anchor}, which does not exist`),
     ...missingRules(rules, text).map(([rule]) => `${path}: ${noRule(rule)}`),
   ]
 }
@@ -112,4 +110,4 @@ const missingRules = (rules: ReadonlySet<number>, text: string): [rule: number, 
       .map((rule): [number, number] => [rule, index]),
   )
 
-const noRule = (rule: number): string => `${RULEBOOK} has no rule ${rule}`
+const noRule = (rule: number): string => `${PROTOCOL_DOC} has no rule ${rule}`

@@ -1,20 +1,20 @@
 import { describe, expect, it } from 'vitest'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
-import { floorErrors, importErrors } from './imports.ts'
+import { coreLayerErrors, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors } from './mentions.ts'
 import { purityErrors } from './purity.ts'
 import { parseSource, type RuleViolation, type SourceFile } from './source.ts'
 import { lockErrors, styleErrors } from './style.ts'
 
-/** In a file with this text, from its second line on. */
+/** Runs a rule on a file that contains `text`, starting at line 2. */
 const errorsOf = (
   rule: (source: SourceFile) => RuleViolation[],
   path: string,
   text: string,
 ): RuleViolation[] => rule(parseSource(path, `/** Planted. */\n${text}\n`))
 
-describe('an import against the arrows is found', () => {
+describe('the import check reports forbidden imports', () => {
   it.for([
     ['src/core/planted.ts', "import { readFileSync } from 'node:fs'", 'core must not import node:fs'],
     ['src/core/planted.ts', "import 'execa'", 'core must not import execa'],
@@ -46,9 +46,9 @@ describe('an import against the arrows is found', () => {
     ['sim/planted.ts', "import '../test/core/scenarios.ts'", 'sim must not import test/core/scenarios.ts'],
     ['scripts/planted.ts', "import '../src/main.ts'", 'scripts must not import src/main.ts'],
     ['src/host/os/planted.ts', 'export const a = (b: string) => import(b)', 'no tool can follow it'],
-    ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is a layer above it'],
-    ['src/host/base/planted.ts', "export const a = import('../state/a.ts')", 'which is a layer above it'],
-    ['src/host/planted/planted.ts', 'export const a = 1', 'none of the host’s layers'],
+    ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is in a higher layer'],
+    ['src/host/base/planted.ts', "export const a = import('../state/a.ts')", 'which is in a higher layer'],
+    ['src/host/planted/planted.ts', 'export const a = 1', 'missing from HOST_LAYERS'],
     [
       'src/host/daemon.ts',
       "import '../features/apps/feature.ts'",
@@ -65,14 +65,14 @@ describe('an import against the arrows is found', () => {
       'feature must not import src/features/volumes/api.ts',
     ],
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
-    ['src/planted/planted.ts', 'export const a = 1', 'in no room'],
+    ['src/planted/planted.ts', 'export const a = 1', 'belongs to no component'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    const faults = errorsOf(importErrors, path, text)
-    expect(faults).toHaveLength(1)
-    expect(faults[0]?.message).toContain(message)
+    const violations = errorsOf(importErrors, path, text)
+    expect(violations).toHaveLength(1)
+    expect(violations[0]?.message).toContain(message)
   })
 
-  it('and one along them is none', () => {
+  it('and accepts allowed imports', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
     expect(errorsOf(importErrors, 'src/core/planted.ts', core)).toEqual([])
     expect(errorsOf(importErrors, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
@@ -81,7 +81,7 @@ describe('an import against the arrows is found', () => {
   })
 })
 
-describe('a floor of the core that rests on one above it is found', () => {
+describe('the core layer check reports imports from a higher layer', () => {
   it.for([
     [
       'src/core/consensus/planted.ts',
@@ -90,30 +90,30 @@ describe('a floor of the core that rests on one above it is found', () => {
     ],
     ['src/core/base/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
     ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
-    ['src/core/attic/planted.ts', 'export const a = 1', 'on no floor'],
+    ['src/core/attic/planted.ts', 'export const a = 1', 'missing from CORE_LAYERS'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    expect(errorsOf(floorErrors, path, text).map((fault) => fault.message)).toEqual([
+    expect(errorsOf(coreLayerErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
-  it('and one that rests on those below, or takes a type, is none', () => {
+  it('and accepts type imports and imports from lower layers', () => {
     const text = "import { a } from '../base/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
-    expect(errorsOf(floorErrors, 'src/core/locks/planted.ts', text)).toEqual([])
-    expect(errorsOf(floorErrors, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
-    expect(errorsOf(floorErrors, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])
+    expect(errorsOf(coreLayerErrors, 'src/core/locks/planted.ts', text)).toEqual([])
+    expect(errorsOf(coreLayerErrors, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
+    expect(errorsOf(coreLayerErrors, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])
   })
 })
 
-describe('what makes two runs of the core differ is found', () => {
+describe('the purity check reports non-deterministic code', () => {
   it.for([
     ['export const a = Date.now()', 'Date.now reads the clock'],
     ['export const a = new Date()', 'new Date() reads the clock'],
     ['export const a = Date()', 'Date() reads the clock'],
     ["export const a = Date.parse('2026-01-01')", 'Date.parse reads the clock or the time zone'],
     ['export const a = new Date(0).getHours()', 'getHours depends on the time zone'],
-    ['export const a = Math.random()', 'Math.random() is a die'],
-    ["export const a = Math['random']()", 'Math.random() is a die'],
+    ['export const a = Math.random()', 'Math.random() is not deterministic'],
+    ["export const a = Math['random']()", 'Math.random() is not deterministic'],
     ['export const a = Math.exp(1)', 'Math.exp may differ'],
     ["export const a = 'a'.localeCompare('b')", 'localeCompare depends'],
     ['export const a = (1).toLocaleString()', 'toLocaleString depends'],
@@ -127,19 +127,19 @@ describe('what makes two runs of the core differ is found', () => {
     ['export const a = (b: object) => { for (const c in b) return c }', 'for…in'],
     [
       "import { randomBytes } from '@noble/hashes/utils.js'\nexport const a = randomBytes",
-      'randomBytes is not',
+      'randomBytes is impure',
     ],
     [
       "import { randomBytes as hash } from '@noble/hashes/utils.js'\nexport const a = hash",
-      'randomBytes is not',
+      'randomBytes is impure',
     ],
   ] as const)('%s', ([text, message]) => {
-    const faults = errorsOf(purityErrors, 'src/core/planted.ts', text)
-    expect(faults.map((fault) => fault.message).join('\n')).toContain(message)
-    expect(faults[0]?.at).toBe('src/core/planted.ts:2')
+    const violations = errorsOf(purityErrors, 'src/core/planted.ts', text)
+    expect(violations.map((violation) => violation.message).join('\n')).toContain(message)
+    expect(violations[0]?.at).toBe('src/core/planted.ts:2')
   })
 
-  it('and what does not is none', () => {
+  it('and accepts deterministic code', () => {
     const text = `
       export const a = (now: number) => new Date(now).toISOString()
       export const b = Math.max(1, Math.floor(2.5))
@@ -150,7 +150,7 @@ describe('what makes two runs of the core differ is found', () => {
   })
 })
 
-describe('what the house does not want is found', () => {
+describe('the style checks report', () => {
   it.for([
     ['src/core/planted.ts', `// ${'TO' + 'DO'}: later`, 'unfinished'],
     ['src/core/planted.ts', `// @ts-${'expect-error'}`, 'silences a checker'],
@@ -162,33 +162,33 @@ describe('what the house does not want is found', () => {
     ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
     ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    expect(errorsOf(styleErrors, path, text).map((fault) => fault.message)).toEqual([
+    expect(errorsOf(styleErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
-  it('as is code for a release that is no neighbour any more', () => {
+  it('compatibility code for an unsupported release', () => {
     const found = (text: string): string[] =>
       errorsOf((source) => compatibilityErrors(14, source), 'src/core/planted.ts', text).map(
         ({ message }) => message,
       )
     expect(found('// It knows no such key. @until 13')).toEqual([
-      expect.stringContaining('serves release 13'),
+      expect.stringContaining('is for release 13'),
     ])
     expect(found('/** @until later */')).toEqual([expect.stringContaining('names no release')])
     expect(found('// It knows no such key. @until 14')).toEqual([])
   })
 
-  it('as is an address or a missing checksum in the lock file', () => {
+  it('a URL or a missing checksum in the lock file', () => {
     const lock = { packages: { '': {}, 'node_modules/a': { resolved: 'https://a.example/a.tgz' } } }
     expect(lockErrors(JSON.stringify(lock))).toEqual([
-      'node_modules/a says where it comes from: https://a.example/a.tgz',
+      'node_modules/a has a registry URL: https://a.example/a.tgz',
       'node_modules/a has no checksum',
     ])
   })
 })
 
-describe('a reference to what is not there is found', () => {
+describe('the reference check reports missing targets', () => {
   const known = {
     files: ['src/core/plan/os.ts', 'docs/protocol.md'],
     headings: new Set(['docs/protocol.md#words']),
@@ -197,49 +197,49 @@ describe('a reference to what is not there is found', () => {
   }
 
   it.for([
-    ['// see LOST.md', 'no file of this repository is LOST.md'],
-    ['// decided in changes/os.ts', 'no file of this repository is changes/os.ts'],
+    ['// see LOST.md', 'this repository has no file LOST.md'],
+    ['// decided in changes/os.ts', 'this repository has no file changes/os.ts'],
     ['/** One vote (rule 3). */', 'has no rule 3'],
     ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
   ] as const)('%s', ([text, message]) => {
-    const faults = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
-    expect(faults.map((fault) => fault.message)).toEqual([expect.stringContaining(message)])
-    expect(faults[0]?.at).toBe('src/core/planted.ts:2')
+    const violations = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
+    expect(violations.map((violation) => violation.message)).toEqual([expect.stringContaining(message)])
+    expect(violations[0]?.at).toBe('src/core/planted.ts:2')
   })
 
-  it('in a page too, where a link may lead nowhere', () => {
+  it('of links and rule numbers in docs', () => {
     const text = 'By rule 7, see [the plan](../src/core/plan/os.ts) and [more](lost.md#here).'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
-      'docs/planted.md links to docs/lost.md#here, which is not there',
+      'docs/planted.md links to docs/lost.md#here, which does not exist',
       'docs/planted.md: docs/protocol.md has no rule 7',
     ])
   })
 
-  it('in a page too, where it names a path or a function of the sources', () => {
+  it('of paths and identifiers in docs', () => {
     const text =
       '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
     expect(pageErrors(known, { path: 'docs/protocol.md', text })).toEqual([
-      'docs/protocol.md names plan/lost.ts, which is not there',
-      'docs/protocol.md names src/lost, which is not there',
-      'docs/protocol.md names whyDenied, which is not there',
+      'docs/protocol.md names plan/lost.ts, which does not exist',
+      'docs/protocol.md names src/lost, which does not exist',
+      'docs/protocol.md names whyDenied, which does not exist',
     ])
   })
 
-  it('in a page too, where a heading has another name now', () => {
+  it('of links to renamed headings', () => {
     const text = '[Words](protocol.md#words) and [terms](protocol.md#terms)'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
-      'docs/planted.md links to docs/protocol.md#terms, which is not there',
+      'docs/planted.md links to docs/protocol.md#terms, which does not exist',
     ])
   })
 
-  it('and one to what is there is none, nor to a page of another project', () => {
+  it('and accepts existing targets and the files of other projects', () => {
     const text = '// plan/os.ts, ../docs/protocol.md, rules 1 and 2, k0s: docs/nllb.md, dist/muster.mjs'
     expect(errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)).toEqual([])
   })
 })
 
-describe('a file that the checker cannot read', () => {
-  it('is no file without faults', () => {
+describe('a file with a syntax error', () => {
+  it('fails the check', () => {
     expect(() => parseSource('src/core/planted.ts', 'export const = 1')).toThrow('src/core/planted.ts')
   })
 })

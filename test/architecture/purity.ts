@@ -6,38 +6,38 @@
 import { type CallExpression, type MemberExpression, type NewExpression, Visitor } from 'oxc-parser'
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
-/** Exact in every engine. The rest of Math may differ in the last bit. */
+/** The Math functions that are exact in every engine. The rest of Math may differ in the last bit. */
 const EXACT = new Set(['abs', 'ceil', 'floor', 'max', 'min', 'round', 'sign', 'trunc', 'imul', 'clz32'])
 
 const LOCAL_TIME =
   /^(get|set)(FullYear|Month|Date|Day|Hours|Minutes|Seconds|Milliseconds|TimezoneOffset)$|^to(Date|Time)String$/
 
-/** They depend on more than their arguments. */
+/** Globals whose behaviour depends on more than their arguments. */
 const IMPURE_GLOBALS = new Map([
   ['Intl', 'it depends on the machine’s language'],
-  ['Promise', 'the host decides the order in which promises go on'],
+  ['Promise', 'the host decides the order in which promises resume'],
   ['WeakRef', 'the garbage collector decides what it holds'],
   ['FinalizationRegistry', 'the garbage collector decides when it calls'],
-  ['SharedArrayBuffer', 'others may write to it'],
-  ['Atomics', 'it waits for others'],
-  ['globalThis', 'it is a way to everything'],
-  ['eval', 'nobody can check it'],
-  ['Function', 'nobody can check it'],
+  ['SharedArrayBuffer', 'other threads may write to it'],
+  ['Atomics', 'it waits for other threads'],
+  ['globalThis', 'it gives access to every global'],
+  ['eval', 'dynamic code cannot be checked'],
+  ['Function', 'dynamic code cannot be checked'],
 ])
 
-/** From packages that the core may import. */
+/** Impure exports of the packages that the core may import. */
 const IMPURE_IMPORTS = new Set(['randomBytes', 'nextTick', 'asyncLoop'])
 
 export function purityErrors(source: SourceFile): RuleViolation[] {
-  const faults: RuleViolation[] = []
+  const violations: RuleViolation[] = []
   const add = ({ start }: { start: number }, message: string): void => {
-    faults.push(violationAt(source, start, `the core must be pure: ${message}`))
+    violations.push(violationAt(source, start, `the core must be pure: ${message}`))
   }
 
   for (const { entries, start } of source.module.staticImports) {
     for (const { importName } of entries) {
       if (importName.name !== null && IMPURE_IMPORTS.has(importName.name))
-        add({ start }, `${importName.name} is not`)
+        add({ start }, `${importName.name} is impure`)
     }
   }
   for (const statement of source.program.body) {
@@ -49,7 +49,7 @@ export function purityErrors(source: SourceFile): RuleViolation[] {
   const isDate = (node: CallExpression | NewExpression): boolean =>
     node.callee.type === 'Identifier' && node.callee.name === 'Date'
   const asynchronous = (node: { start: number; async: boolean }): void => {
-    if (node.async) add(node, 'the host decides when an async function goes on')
+    if (node.async) add(node, 'the host decides when an async function resumes')
   }
   new Visitor({
     NewExpression(node) {
@@ -63,7 +63,8 @@ export function purityErrors(source: SourceFile): RuleViolation[] {
       const object = node.object.type === 'Identifier' ? node.object.name : null
       if (name === null) return
       if (object === 'Date' && name !== 'UTC') add(node, `Date.${name} reads the clock or the time zone`)
-      if (object === 'Math' && name === 'random') add(node, 'Math.random() is a die; draw from the state')
+      if (object === 'Math' && name === 'random')
+        add(node, 'Math.random() is not deterministic; use the seeded generator in the state')
       else if (object === 'Math' && !EXACT.has(name)) add(node, `Math.${name} may differ between engines`)
       if (name === 'localeCompare' || name.startsWith('toLocale'))
         add(node, `${name} depends on the machine’s language; compare with < or by code units`)
@@ -73,7 +74,7 @@ export function purityErrors(source: SourceFile): RuleViolation[] {
       add(node, 'for…in takes number-like keys first; use for…of over a collection with an order')
     },
     AwaitExpression(node) {
-      add(node, 'the host decides when an await goes on')
+      add(node, 'the host decides when an await resumes')
     },
     FunctionDeclaration: asynchronous,
     FunctionExpression: asynchronous,
@@ -83,7 +84,7 @@ export function purityErrors(source: SourceFile): RuleViolation[] {
       if (why !== undefined) add(node, `${node.name}: ${why}`)
     },
   }).visit(source.program)
-  return faults
+  return violations
 }
 
 function memberName({ computed, property }: MemberExpression): string | null {

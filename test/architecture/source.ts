@@ -1,10 +1,10 @@
-/** Source files as the house rules see them, parsed once. */
+/** Reads and parses source files for the architecture tests. */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Comment, type EcmaScriptModule, type Program, parseSync } from 'oxc-parser'
 
 export interface SourceFile {
-  /** Below the root. */
+  /** Relative to the repository root. */
   readonly path: string
   readonly text: string
   readonly program: Program
@@ -18,7 +18,7 @@ export interface RuleViolation {
   readonly message: string
 }
 
-/** @throws for what is no TypeScript: a checker that skips what it cannot read is silently green */
+/** @throws on a syntax error, because a skipped file would pass every check */
 export function parseSource(path: string, text: string): SourceFile {
   const { program, module, comments, errors } = parseSync(path, text)
   const [error] = errors
@@ -26,10 +26,10 @@ export function parseSource(path: string, text: string): SourceFile {
   return { path, text, program, module, comments }
 }
 
-/** Without generated files. */
-export function readSources(root: string, rooms: readonly string[]): SourceFile[] {
-  return rooms
-    .flatMap((room) => globSync(`${room}/**/*.ts`, { cwd: root, exclude: ['**/*_pb.ts'] }))
+/** Parses all TypeScript files in the directories, except generated files. */
+export function readSources(root: string, directories: readonly string[]): SourceFile[] {
+  return directories
+    .flatMap((directory) => globSync(`${directory}/**/*.ts`, { cwd: root, exclude: ['**/*_pb.ts'] }))
     .sort()
     .map((path) => parseSource(path, readFileSync(join(root, path), 'utf8')))
 }

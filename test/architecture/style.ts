@@ -1,4 +1,4 @@
-/** House rules that neither the compiler nor the linter knows. */
+/** Checks the style rules that neither the compiler nor the linter covers. */
 import { type Expression, type SpreadElement, Visitor } from 'oxc-parser'
 import * as z from 'zod'
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
@@ -6,11 +6,11 @@ import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 const UNFINISHED = /\b(TODO|FIXME|XXX|HACK)\b/
 const SILENCED = /@ts-(ignore|expect-error|nocheck)|eslint-disable|biome-ignore-(all|start)/
 
-/** Such a test would not run, or others would not. */
-const LEFT_OUT = new Set(['skip', 'only', 'todo', 'skipIf', 'runIf', 'fails'])
+/** Modifiers that disable a test, or all other tests. */
+const DISABLING_MODIFIERS = new Set(['skip', 'only', 'todo', 'skipIf', 'runIf', 'fails'])
 const SUITES = new Set(['it', 'test', 'describe', 'bench'])
 
-/** toMatchObject takes a regular expression for an object without keys, which matches every text. */
+/** toMatchObject treats a regular expression as an empty object, which matches any string. */
 const PARTIAL_MATCHERS = new Set(['toMatchObject', 'objectContaining'])
 
 function bareExpressionsIn(node: Expression | SpreadElement | null): number[] {
@@ -18,16 +18,16 @@ function bareExpressionsIn(node: Expression | SpreadElement | null): number[] {
   if (node?.type === 'ObjectExpression')
     return node.properties.flatMap((each) => (each.type === 'Property' ? bareExpressionsIn(each.value) : []))
   if (node?.type === 'Literal') return 'regex' in node ? [node.start] : []
-  const isMade =
+  const isConstructed =
     node?.type === 'NewExpression' && node.callee.type === 'Identifier' && node.callee.name === 'RegExp'
-  return isMade ? [node.start] : []
+  return isConstructed ? [node.start] : []
 }
 
 export function styleErrors(source: SourceFile): RuleViolation[] {
   const { comments, program } = source
-  const faults: RuleViolation[] = []
+  const violations: RuleViolation[] = []
   const add = (offset: number, message: string): void =>
-    void faults.push(violationAt(source, offset, message))
+    void violations.push(violationAt(source, offset, message))
 
   for (const { start, value } of comments) {
     if (UNFINISHED.test(value)) add(start, `unfinished: ${value.trim()}`)
@@ -54,12 +54,17 @@ export function styleErrors(source: SourceFile): RuleViolation[] {
         )
     },
     MemberExpression(node) {
-      if (node.computed || node.property.type !== 'Identifier' || !LEFT_OUT.has(node.property.name)) return
+      if (
+        node.computed ||
+        node.property.type !== 'Identifier' ||
+        !DISABLING_MODIFIERS.has(node.property.name)
+      )
+        return
       if (node.object.type === 'Identifier' && SUITES.has(node.object.name))
         add(node.start, `${node.object.name}.${node.property.name}: every test runs, everywhere`)
     },
   }).visit(program)
-  return faults
+  return violations
 }
 
 const Lock = z.object({
@@ -69,10 +74,10 @@ const Lock = z.object({
   ),
 })
 
-/** In package-lock.json every package has its checksum, and no address, so that any registry serves. */
+/** Checks that each package in package-lock.json has a checksum and no URL, so that any registry works. */
 export function lockErrors(text: string): string[] {
   return Object.entries(Lock.parse(JSON.parse(text)).packages).flatMap(([path, { resolved, integrity }]) => [
-    ...(resolved === undefined ? [] : [`${path} says where it comes from: ${resolved}`]),
+    ...(resolved === undefined ? [] : [`${path} has a registry URL: ${resolved}`]),
     ...(path === '' || integrity !== undefined ? [] : [`${path} has no checksum`]),
   ])
 }

@@ -10,12 +10,12 @@ const ROOT = join(import.meta.dirname, '../..')
 const BIN = join(ROOT, 'node_modules/.bin')
 const run = promisify(execFile)
 
-/** A violation in a file of its own, and what the tool says of it. */
-interface Plant {
+/** A violation in a file of its own, and the tool's expected output. */
+interface PlantedViolation {
   readonly tool: string
   readonly path: string
   readonly text: string
-  readonly said: RegExp
+  readonly expected: RegExp
 }
 
 const TYPES = 'tsc --noEmit'
@@ -23,7 +23,7 @@ const CORE = 'tsc --noEmit -p src/core'
 const LINT = 'biome ci'
 const UNUSED = 'knip'
 
-const plants: readonly Plant[] = [
+const plants: readonly PlantedViolation[] = [
   ...Object.entries({
     'a wrong type': ['export const a: string = 1', /TS2322/],
     'an implicit any': ['export const a = (b) => b', /TS7006/],
@@ -40,16 +40,16 @@ const plants: readonly Plant[] = [
     'a parameter property': ['export class A { constructor(readonly b: number) {} }', /TS1294/],
     'a type imported as a value': ["import { Log } from '../base/log/log.ts'\nexport type A = Log", /TS1484/],
     'a file that is not there': ["export { a } from './not-there.ts'", /TS2307/],
-  } as const).map(([what, [text, said]]) => plant(TYPES, what, 'src/host', text, said)),
+  } as const).map(([what, [text, expected]]) => plant(TYPES, what, 'src/host', text, expected)),
   ...Object.entries({
     'a clock': ['export const a = performance.now()', /'performance'/],
     'a timer': ['setTimeout(() => undefined, 1)', /'setTimeout'/],
     'a process': ['export const a = process.pid', /'process'/],
     'a socket': ["export const a = fetch('http://a.example')", /'fetch'/],
-    dice: ['export const a = crypto.randomUUID()', /'crypto'/],
+    'a random number': ['export const a = crypto.randomUUID()', /'crypto'/],
     'a log': ["console.log('a')", /'console'/],
     'a buffer of Node': ["export const a = Buffer.from('a')", /'Buffer'/],
-  } as const).map(([what, [text, said]]) => plant(CORE, what, 'src/core', text, said)),
+  } as const).map(([what, [text, expected]]) => plant(CORE, what, 'src/core', text, expected)),
   ...Object.entries({
     'a default export': ['export default 1', /noDefaultExport/],
     any: ['export const a: any = 1', /noExplicitAny/],
@@ -58,7 +58,7 @@ const plants: readonly Plant[] = [
     'half a cycle': ["import { b } from './its-other-half.ts'\nexport const a = b", /noImportCycles/],
     'its other half': ["import { a } from './half-a-cycle.ts'\nexport const b = a", /noImportCycles/],
     'a format': ['export const a = "b";', /format/],
-  } as const).map(([what, [text, said]]) => plant(LINT, what, 'src/host', text, said)),
+  } as const).map(([what, [text, expected]]) => plant(LINT, what, 'src/host', text, expected)),
   plant(
     UNUSED,
     'a file that nobody imports',
@@ -68,13 +68,19 @@ const plants: readonly Plant[] = [
   ),
 ]
 
-/** For knip, but these need an existing file, or the manifest. */
+/** Violations for knip that are added to an existing file and to package.json. */
 const UNUSED_EXPORT = 'export const plantedExport = 1\n'
 const UNUSED_PACKAGE = 'planted-package'
 
-function plant(tool: string, what: string, room: string, text: string, said: RegExp): Plant {
-  const path = `${room}/planted/${what.replaceAll(/[^a-z]+/gi, '-').toLowerCase()}.ts`
-  return { tool, path, text, said }
+function plant(
+  tool: string,
+  what: string,
+  directory: string,
+  text: string,
+  expected: RegExp,
+): PlantedViolation {
+  const path = `${directory}/planted/${what.replaceAll(/[^a-z]+/gi, '-').toLowerCase()}.ts`
+  return { tool, path, text, expected }
 }
 
 describe('npm run check', () => {
@@ -82,7 +88,7 @@ describe('npm run check', () => {
   const output = new Map<string, string>()
 
   beforeAll(async () => {
-    tree = mkdtempSync(join(tmpdir(), 'muster-house-'))
+    tree = mkdtempSync(join(tmpdir(), 'muster-architecture-'))
     for (const name of ['src', 'test', 'sim', 'lab', 'scripts', 'biome.json', 'knip.json', 'tsconfig.json']) {
       cpSync(join(ROOT, name), join(tree, name), { recursive: true })
     }
@@ -118,12 +124,12 @@ describe('npm run check', () => {
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)('$tool finds $path', ({ tool, path, said }) => {
+  it.for(plants)('$tool finds $path', ({ tool, path, expected }) => {
     const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
-    expect(lines.join('\n')).toMatch(said)
+    expect(lines.join('\n')).toMatch(expected)
   })
 
-  it('knip finds an export that nobody imports, and a package likewise', () => {
+  it('knip finds an unused export and an unused package', () => {
     expect(output.get(UNUSED)).toContain('plantedExport')
     expect(output.get(UNUSED)).toContain(UNUSED_PACKAGE)
   })

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
-import { floorErrors, importErrors, ROOMS } from './imports.ts'
+import { COMPONENTS, coreLayerErrors, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors, readKnown, readPages } from './mentions.ts'
 import { purityErrors } from './purity.ts'
 import { readSources } from './source.ts'
@@ -12,14 +12,14 @@ import { lockErrors, styleErrors } from './style.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-describe('the tree', () => {
+describe('the source tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
-  const core = sources.filter(({ path }) => ROOMS.core?.is.test(path))
+  const core = sources.filter(({ path }) => COMPONENTS.core?.files.test(path))
 
-  it('is seen whole: every room has files, and their imports and names are read', () => {
-    for (const [name, { is }] of Object.entries(ROOMS))
+  it('is parsed completely, with files in every component', () => {
+    for (const [name, { files }] of Object.entries(COMPONENTS))
       expect(
-        sources.some(({ path }) => is.test(path)),
+        sources.some(({ path }) => files.test(path)),
         name,
       ).toBe(true)
     expect(sources.length).toBeGreaterThan(200)
@@ -27,12 +27,12 @@ describe('the tree', () => {
     expect(sources.flatMap(({ module }) => module.staticImports).length).toBeGreaterThan(800)
   })
 
-  it('imports along the arrows only', () => {
+  it('has only allowed imports', () => {
     expect(sources.flatMap(importErrors)).toEqual([])
   })
 
-  it('has a core whose floors rest on those below them', () => {
-    expect(core.flatMap(floorErrors)).toEqual([])
+  it('has no core layer that imports from a higher layer', () => {
+    expect(core.flatMap(coreLayerErrors)).toEqual([])
   })
 
   it('has features that take the time and the members from their context', () => {
@@ -43,15 +43,15 @@ describe('the tree', () => {
     expect(core.flatMap(purityErrors)).toEqual([])
   })
 
-  it('keeps the house rules', () => {
+  it('follows the style rules', () => {
     expect(sources.flatMap(styleErrors)).toEqual([])
   })
 
-  it('has nothing for a release that can no longer be in a cluster with this one', () => {
+  it('has no compatibility code for unsupported releases', () => {
     expect(sources.flatMap((source) => compatibilityErrors(OLDEST, source))).toEqual([])
   })
 
-  it('refers to nothing that is not there: no file, and no rule', () => {
+  it('refers only to files and protocol rules that exist', () => {
     const known = readKnown(ROOT, sources)
     const pages = readPages(ROOT)
     expect(known.rules.size).toBe(21)
@@ -60,7 +60,7 @@ describe('the tree', () => {
     expect(pages.flatMap((page) => pageErrors(known, page))).toEqual([])
   })
 
-  it('locks every package by its checksum and without an address', () => {
+  it('locks every package by its checksum and without a URL', () => {
     const lock = readFileSync(join(ROOT, 'package-lock.json'), 'utf8')
     expect(lockErrors(lock)).toEqual([])
     expect(lock.match(/"integrity"/g)?.length).toBeGreaterThan(200)
