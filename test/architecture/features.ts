@@ -7,7 +7,6 @@ const DAEMON_CODE = /^src\/features\/[\w-]+\/(?!cli\/|core\/|import\/)/
 const RULES = [
   {
     pattern: /\b(?:Date|performance)\.now\b|\bnew Date\(\)/g,
-    except: 'src/features/dashboard/server.ts',
     message: 'a feature reads the time from context.clock',
   },
   {

@@ -13,6 +13,8 @@ import type { ErrorDocument } from '../../host/api/answer-schemas.ts'
 import { type OpenView, openRoutes, type RouteOptions } from '../../host/api/handlers.ts'
 import { closeGently, httpServer } from '../../host/api/http.ts'
 import { errorResponse, json, type RouteMiddleware, type Routes } from '../../host/api/routing.ts'
+import type { Clock } from '../../host/base/clock.ts'
+import { SYSTEM_CLOCK } from '../../host/base/clock.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { SCRIPT, STYLE } from './assets.ts'
@@ -28,6 +30,7 @@ export interface DashboardSettings {
 export interface DashboardOptions extends RouteOptions, DashboardSettings {
   readonly log: WriteLog
   readonly onBug?: OnBug
+  readonly clock?: Clock
 }
 
 export interface DashboardServer {
@@ -46,7 +49,7 @@ const IDLE_MS = 30_000
 const WILDCARDS = ['0.0.0.0', '::']
 
 export function startDashboardServer(options: DashboardOptions): DashboardServer {
-  const { port, listen } = options
+  const { port, listen, clock = SYSTEM_CLOCK } = options
   const view: DashboardView = {
     status: () => publicStatus(options.view.status()),
     history: () => publicHistory(options.view.history()),
@@ -58,7 +61,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     requireIpHost,
     rateLimit(REQUESTS_PER_SECOND, REQUESTS_BURST),
   )
-  addDashboard(routes, view, options.onBug)
+  addDashboard(routes, view, clock, options.onBug)
   const servers = new Map<string, Server>()
   const listenErrors = new Map<string, string>()
   let meshAddress: string | null = null
@@ -123,7 +126,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   }
 }
 
-function addDashboard(routes: Routes, view: DashboardView, onBug = rethrow): void {
+function addDashboard(routes: Routes, view: DashboardView, clock: Clock, onBug = rethrow): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
     routes.get(`/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
   }
@@ -133,7 +136,10 @@ function addDashboard(routes: Routes, view: DashboardView, onBug = rethrow): voi
       return null
     })
     return request.html(
-      renderDashboard({ status: view.status(), health, history: view.history(), onBug }, new Date()),
+      renderDashboard(
+        { status: view.status(), health, history: view.history(), onBug },
+        new Date(clock.now()),
+      ),
       200,
       {
         'cache-control': 'no-store',
@@ -163,10 +169,10 @@ const requireIpHost: RouteMiddleware = async ({ req }, next) => {
 }
 
 /** Limits the request rate per client IP before any handler runs, because every pod can reach this server. */
-function rateLimit(perSecond: number, burst: number): RouteMiddleware {
+function rateLimit(perSecond: number, burst: number, clock: Clock): RouteMiddleware {
   const budgets = new KeyedRateLimits(perSecond, burst)
   return async (request, next) =>
-    budgets.take(getConnInfo(request).remote.address ?? '', performance.now())
+    budgets.take(getConnInfo(request).remote.address ?? '', clock.monotonic())
       ? await next()
       : json({ error: tooManyRequests } satisfies ErrorDocument, 429, { 'retry-after': '1' })
 }
