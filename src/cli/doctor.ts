@@ -169,7 +169,7 @@ function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResul
       : node.relay === undefined
         ? PATH_DESCRIPTIONS[path]
         : pathText(node)
-    return { name: `path to ${name}`, about, problems: problems.filter(concernsNode) }
+    return { name: `way to ${name}`, about, problems: problems.filter(concernsNode) }
   })
   const rest = problems.filter((problem) => !paths.some((check) => check.problems.includes(problem)))
   return [...paths, { name: 'cluster', about: cluster.state, problems: rest }]

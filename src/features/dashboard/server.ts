@@ -59,7 +59,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   const routes = openRoutes(
     { ...options, view },
     requireIpHost,
-    rateLimit(REQUESTS_PER_SECOND, REQUESTS_BURST),
+    rateLimit(REQUESTS_PER_SECOND, REQUESTS_BURST, clock),
   )
   addDashboard(routes, view, clock, options.onBug)
   const servers = new Map<string, Server>()
