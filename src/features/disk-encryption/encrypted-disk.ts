@@ -125,14 +125,26 @@ export class EncryptedDisk {
     ]
   }
 
-  /** Vetoes a member's departure if another member could not unlock its disk afterwards. */
+  /** Vetoes a member's departure if it could lock another member out of its disk. Unreachable members may leave. */
   async departureVeto(id: string): Promise<Veto | null> {
-    const { self, plan } = this.#options
+    const { self, plan, members } = this.#options
     const others = await this.#askAll(this.#clusterView().others, true)
     const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
-    const act = plan()?.act
+    // Read the membership again, because other members may have left while the responses were collected.
+    const [act, current] = [
+      plan()?.act,
+      new Map<string, boolean>(members().map((one) => [one.id, one.alive])),
+    ]
     const leaver = all.find((one) => one.id === id)
-    const rest = all.filter((one) => one !== leaver && !(act?.kind === 'remove' && act.node === one.id))
+    if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id))
+      return {
+        isUnknown: true,
+        message: `${leaver.name} did not report which disks it unlocks`,
+        hint: 'try again',
+      }
+    const rest = all.filter(
+      (one) => one !== leaver && current.has(one.id) && !(act?.kind === 'remove' && act.node === one.id),
+    )
     return leaver === undefined ? null : lockOutRefusal(leaver, rest)
   }
 

@@ -103,6 +103,8 @@ export class Luks {
   }
 
   async addClearKey(keyFile: string): Promise<void> {
+    // Free the slots of failed attempts, which would otherwise fill the header and block every later attempt.
+    await this.drop([])
     const passphrase = newPassphrase()
     await this.add({ type: 'muster-clear', passphrase }, passphrase, keyFile)
   }

@@ -113,19 +113,20 @@ it.each([
 })
 
 it.each([
-  ['c opens a too', report({ b: true, c: true }), ['a'], ['a'], false],
-  ['c has just become unreachable', report({ b: true, c: true }), ['a'], null, true],
-  ['c does not open a', report({ b: true, c: false }), ['a'], ['a'], true],
-  ['a is off, and c came later', null, ['a'], [], true],
-  ['a is off, and c has its key', null, ['a'], ['a'], false],
-  ['b is dead anyway', report({ b: true }), null, [], false],
-  ['a opens by itself', report({ b: true }, true), ['a'], [], false],
-])('whether b may leave if %s', (_, ofA, keptByB, keptByC, isRefused) => {
+  ['c opens a too', report({ b: true, c: true }), ['a'], ['a'], 'allowed'],
+  ['c has just become unreachable', report({ b: true, c: true }), ['a'], null, 'vetoed'],
+  ['c does not open a', report({ b: true, c: false }), ['a'], ['a'], 'vetoed'],
+  ['a is off, and c came later', null, ['a'], [], 'vetoed'],
+  ['a is off, and c has its key', null, ['a'], ['a'], 'unknown'],
+  ['b is dead anyway', report({ b: true }), null, [], 'allowed'],
+  ['a is about to drop its clear key', report({ b: true }, true), ['a'], [], 'unknown'],
+  ['a cannot reach b, its only unlock server', report({ b: false }), ['a'], [], 'unknown'],
+])('whether b may leave if %s', (_, ofA, keptByB, keptByC, verdict) => {
   const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
     { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
     { id: 'c', name: 'c', report: null, keeps: keptByC },
   ])
-  expect(refusal !== null).toBe(isRefused)
+  expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
 })
 
 it.each([

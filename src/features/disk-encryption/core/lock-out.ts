@@ -70,21 +70,34 @@ export interface MemberDisk {
   readonly keeps: readonly string[] | null
 }
 
-/** Vetoes a departure if a machine in `rest` depends on the leaving machine to unlock. A dead machine may leave. */
+/**
+ * Vetoes a departure unless each disk that the leaving machine has a key for confirms another unlock server. A key on
+ * another member is no proof, because the binding to that key may have failed.
+ */
 export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]): Veto | null {
-  const needsLeaver = ({ id, report }: MemberDisk): boolean => {
-    const opens = (server: MemberDisk): boolean =>
-      server.keeps?.includes(id) === true &&
-      (report?.keepers.some((one) => one.id === server.id && one.opens) ?? true)
-    const unlocksWithoutMembers =
-      report?.hasClearKey || report?.keepers.some((one) => isTang(one) && one.opens)
-    return !unlocksWithoutMembers && opens(leaver) && !rest.some(opens)
-  }
-  const stranded = rest.filter(needsLeaver).map(({ name }) => name)
-  if (stranded.length === 0) return null
+  const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
+    server.keeps?.includes(id) === true &&
+    (report?.keepers.some((one) => one.id === server.id && one.opens) ?? true)
+  const hasAlternative = (disk: MemberDisk): boolean =>
+    disk.report?.keepers.some((one) => isTang(one) && one.opens) ||
+    rest.some((server) => mayUnlock(server, disk))
+  const atRisk = rest.filter(
+    (disk) => leaver.keeps?.includes(disk.id) && (disk.report === null || !hasAlternative(disk)),
+  )
+  const stranded = atRisk.filter(
+    (disk) => !disk.report?.hasClearKey && mayUnlock(leaver, disk) && !hasAlternative(disk),
+  )
+  const names = (disks: readonly MemberDisk[]): string => joinNames(disks.map(({ name }) => name))
+  if (stranded.length > 0)
+    return {
+      message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)}`,
+      hint: 'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
+    }
+  if (atRisk.length === 0) return null
   return {
-    message: `without ${leaver.name}, no reachable server could unlock the disk of ${joinNames(stranded)}`,
-    hint: 'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
+    isUnknown: true,
+    message: `muster cannot confirm that the disk of ${names(atRisk)} can be unlocked without ${leaver.name}`,
+    hint: `first bring back or remove ${names(atRisk)}, and fix the disk problems in \`muster status\``,
   }
 }
 

@@ -81,7 +81,12 @@ export function settle(
 ): HeaderUpdate {
   const { self, tang, others } = view
   if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
-  const hasLeft = ({ keeper }: Binding): boolean => whyLeft(view, keeper.id) !== undefined
+  const isMember = whyLeft(view, self) === undefined
+  // A machine that has left cannot bind again, so it keeps servers that were removed as dead and still have its key.
+  const hasLeft = ({ keeper }: Binding): boolean => {
+    const why = whyLeft(view, keeper.id)
+    return why === 'dead' ? isMember : why !== undefined
+  }
   const working = best.filter((binding) => !hasLeft(binding))
   const mayComeBack = ({ keeper, owner }: Binding): boolean =>
     bindings.length <= BINDINGS_MAX &&
@@ -92,7 +97,7 @@ export function settle(
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
   // A machine that has left the cluster may be sold or discarded, so it never stores a new clear key.
-  const isLockedOut = drop.length === bindings.length && whyLeft(view, self) === undefined
+  const isLockedOut = drop.length === bindings.length && isMember
   return { drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
