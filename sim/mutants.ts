@@ -31,6 +31,7 @@ interface Fate {
 
 const core = new URL('../src/core/', import.meta.url)
 const play = fileURLToPath(new URL('./mutants/play.ts', import.meta.url))
+const disks = fileURLToPath(new URL('./disks/run.ts', import.meta.url))
 const hook = new URL('./mutants/hook.ts', import.meta.url).href
 
 process.exitCode = await runCommand(USAGE, (args) => {
@@ -82,8 +83,9 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
     }
   }
   const started = performance.now()
-  const args = ['--import', hook, play, '--seeds', String(seeds), '--from', String(from)]
-  if (mutant.plays !== undefined) args.push(`--${mutant.plays}`)
+  const script =
+    mutant.plays === 'disks' ? [disks, '--json'] : [play, ...(mutant.plays ? [`--${mutant.plays}`] : [])]
+  const args = ['--import', hook, ...script, '--seeds', String(seeds), '--from', String(from)]
   const { stdout, stderr } = spawnSync(process.execPath, args, {
     env: { ...process.env, MUSTER_MUTANT: name },
     encoding: 'utf8',

@@ -5,6 +5,7 @@
  */
 
 import { addressMutants } from './address.ts'
+import { diskMutants } from './disks.ts'
 import { failoverMutants } from './failover.ts'
 import { generationMutants } from './generations.ts'
 import { guardedCommandMutants } from './guarded-commands.ts'
@@ -371,6 +372,7 @@ export const mutants: readonly Mutant[] = [
   ...manifestMutants,
   ...guardedCommandMutants,
   ...statusMutants,
+  ...diskMutants,
   // --- gossip, persistence
   {
     name: 'gossip: a record’s signature is not checked',

@@ -19,6 +19,7 @@ export interface Mutant {
     | 'mixed'
     | 'manifests'
     | 'shutdowns'
+    | 'disks'
   /** The path, relative to src/core. */
   readonly file: string
   /** Text that stands in exactly one place of the file. */
