@@ -4,13 +4,13 @@ import { type Machine, PLACES, type Sealed, TANG, type Token } from './world.ts'
 const tokensOf = ({ tokens }: Machine, type: string): Token[] =>
   [...tokens.values()].filter((token) => token.type === type)
 
-export const hasClearKey = (machine: Machine): boolean =>
+const hasClearKey = (machine: Machine): boolean =>
   tokensOf(machine, 'muster-clear').some(
     ({ keyslots, passphrase }) => machine.slots.get(`${keyslots}`) === passphrase,
   )
 
 /** Returns the contents of the tokens whose key slots are intact. */
-export const bindingsOf = (machine: Machine, type = 'muster-binding'): Sealed[] =>
+const bindingsOf = (machine: Machine, type = 'muster-binding'): Sealed[] =>
   tokensOf(machine, type).flatMap(({ keyslots, jwe = '' }) => {
     const sealed: Sealed = JSON.parse(jwe)
     return machine.slots.get(`${keyslots}`) === sealed.passphrase ? [sealed] : []
@@ -61,12 +61,14 @@ export function checkWrite(writer: Machine, write: () => void): void {
 export const dependsOn = (machine: Machine, leaver: Machine): boolean =>
   !hasClearKey(machine) && [...new Set(unlockServersOf(machine))].join() === leaver.id
 
+export const canBind = ({ world, id, lan, usesTang }: Machine): boolean =>
+  usesTang || world.members.some((other) => other.id !== id && other.lan === lan)
+
 /** Checks a running member after all faults have ended. */
 export function checkConverged(machine: Machine): void {
   const { world, id } = machine
-  const hasPeer = world.members.some((other) => other !== machine && other.lan === machine.lan)
   world.require(canBootNow(machine), `${id} cannot boot after all faults have ended`)
-  world.require(!(hasPeer || machine.usesTang) || !hasClearKey(machine), `${id} stays unprotected`)
+  world.require(!canBind(machine) || !hasClearKey(machine), `${id} stays unprotected`)
   world.require(machine.slots.size === machine.tokens.size, `${id} leaks key slots`)
   for (const { server } of bindingsOf(machine))
     world.require(!isGone(machine, server), `${id} stays bound to ${server}, which has left`)

@@ -4,7 +4,7 @@ import { rebootVeto } from '../../src/features/disk-encryption/encrypted-disk.ts
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { randomFrom } from '../random.ts'
 import { boot, seesAlive, startDaemon, UNENCRYPTED } from './daemon.ts'
-import { canBootNow, checkConverged, dependsOn, hasClearKey, unlockServersOf } from './oracles.ts'
+import { canBind, canBootNow, checkConverged, dependsOn, unlockServersOf } from './oracles.ts'
 import { Machine, PLACES, running, World } from './world.ts'
 
 const MINUTE = 60_000
@@ -189,7 +189,7 @@ async function checkRecovery(world: World): Promise<void> {
     world.require(veto === null, `a harmless removal was vetoed: ${veto?.message}`)
   })
   await world.run(1_000)
-  if (!hasClearKey(machine) && world.random.perMille(300)) {
+  if (canBind(machine) && world.random.perMille(300)) {
     world.log(machine.id, 'key slots damaged a day ago')
     for (const slot of machine.slots.keys()) if (slot !== '0') machine.slots.set(slot, 'noise')
     jumpClocks(machine)

@@ -1,4 +1,4 @@
-/** Determines which machines cannot unlock their disks, either now or after another machine leaves the cluster. */
+/** Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22). */
 
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
