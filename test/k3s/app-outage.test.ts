@@ -60,7 +60,7 @@ describeNeeds(['double'], 'an app whose volume is on the leader', () => {
     expect((await other.muster(['status', '--wait', 'ready'])).exitCode).toBe(0)
 
     await cluster.lab.powerOff(leader)
-    const why = `its volume is on ${leader.name}, which is unreachable`
+    const why = `its volume is on ${leader.name}, which is unreachable; if it is lost, use \`muster volume restore\``
     await expect.poll(status, soon).toContain(`not up default/till, 0 of 1: ${why}`)
     const down = `app.down: default/till is down: ${why}`
     await expect.poll(told, soon).toEqual([down])

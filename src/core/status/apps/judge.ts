@@ -75,7 +75,10 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
   if (volumeMachineError !== null)
-    return { cause: 'lost', text: `its volume is on ${volumeMachine}, which ${volumeMachineError}` }
+    return {
+      cause: 'lost',
+      text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; if it is lost, use \`muster volume restore\``,
+    }
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`

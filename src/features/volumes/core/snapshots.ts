@@ -21,9 +21,9 @@ export const snapshotSchema = z.object({
   volume: z.string().max(253),
   cluster: z.string().max(128),
   /** A logical clock that orders the claim's backups: at least `at`, and above all earlier serials. Absent in 0.3.0. */
-  serial: z.coerce.number().optional(),
+  serial: z.coerce.number<number>().optional(),
   /** The size of the last sound backup before this one, or 0 if any size is accepted. Absent in 0.3.0. */
-  baseline: z.coerce.number().optional(),
+  baseline: z.coerce.number<number>().optional(),
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
 

@@ -146,10 +146,14 @@ describe('an app with a local volume', () => {
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
     expect(await why(pod('till', 'rack-2', { spec }), 'rack-2')).toBe(
-      'its volume is on rack-2, which is unreachable',
+      'its volume is on rack-2, which is unreachable; if it is lost, use `muster volume restore`',
     )
-    expect(await why(evicted, 'rack-2')).toBe('its volume is on rack-2, which is unreachable')
-    expect(await why(evicted, 'rack-9')).toBe('its volume is on rack-9, which is not in the cluster')
+    expect(await why(evicted, 'rack-2')).toBe(
+      'its volume is on rack-2, which is unreachable; if it is lost, use `muster volume restore`',
+    )
+    expect(await why(evicted, 'rack-9')).toBe(
+      'its volume is on rack-9, which is not in the cluster; if it is lost, use `muster volume restore`',
+    )
   })
 
   it('says that the directory is gone', async () => {
