@@ -136,10 +136,10 @@ describe('muster doctor', () => {
     expect(code).toBe(1)
     expect(stdout).toMatch(/^no {2}cluster: formed$/m)
     expect(stdout).toMatch(
-      /^ok {2}path to rack-2: direct, by UDP in both directions\n {4}warning: .*\n {6}hint: allow/m,
+      /^ok {2}way to rack-2: direct, by UDP in both directions\n {4}warning: .*\n {6}hint: allow/m,
     )
     expect(stdout).toMatch(
-      /^ok {2}path to rack-3: direct, by UDP in both directions\nok {2}path to rack-4: through/m,
+      /^ok {2}way to rack-3: direct, by UDP in both directions\nok {2}way to rack-4: through/m,
     )
     expect(stdout).toContain('error: the clock is an hour ahead\n      hint: set it')
     expect(stdout).not.toContain('ports')
