@@ -65,7 +65,10 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   return errors
 }
 
-/** Reads `disk_encryption` from /oem, not from an unconfirmed upgrade: a rollback must still unlock the disk. */
+/**
+ * Reads `disk_encryption` from the cloud-config in /oem, ignoring the settings of an unconfirmed upgrade. If the disk
+ * switched to the upgrade's unlock servers, the previous OS image might be unable to unlock it after a rollback.
+ */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
   null
@@ -99,7 +102,7 @@ function unencryptedPart({ config: { users, chpasswd }, written }: MachinePart):
 export const applyNetwork = (machine: Machine): void =>
   writeNetwork(machine, readWithFallback(machine, []).config)
 
-/** Reads the cloud-config. On errors, the previous boot's login settings fill the gaps, to avoid a lockout. */
+/** Reads the cloud-config. Invalid login settings are replaced by those of the previous boot, to avoid a lockout. */
 function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
   const now = readMachineFile(machineFileOf(root), errors)
   const last = readMachineFile(join(root, LOGIN_COPY), [])

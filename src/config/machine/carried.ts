@@ -65,7 +65,10 @@ export const EXPOSURE_HINT = 'remove the file and build again, or leave out --wi
 
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 
-/** Extracts the active image's settings at boot. Other slots use /oem, as their settings may hold revoked logins. */
+/**
+ * Extracts the cloud-config settings appended to the active OS image at boot. A fallback or recovery image uses /oem
+ * instead, because its own, older settings may contain accounts that have since been removed.
+ */
 export function unpackCarried(root: string): void {
   const slot = join(root, ACTIVE)
   if (!existsSync(join(root, 'run/cos/active_mode')) || !existsSync(slot)) return
@@ -77,7 +80,10 @@ export function unpackCarried(root: string): void {
   )
 }
 
-/** Represents empty settings. An empty file would be an error, which would keep the previous boot's accounts. */
+/**
+ * A valid cloud-config without settings. An empty file counts as invalid, so the machine would keep the accounts of its
+ * previous boot.
+ */
 const NO_KEYS = 'users: []\n'
 
 const recordSchema = z
@@ -113,7 +119,8 @@ export const machineFileOf = (root: string): string =>
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
 /**
- * Detects new network settings that isolate this machine. A sole server would pass the usual health check anyway.
+ * Detects that an upgrade's network settings cut this machine off from all other members. The usual health check misses
+ * this on a cluster's only server, which needs no peer to be healthy.
  * @param others the other members
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
@@ -144,7 +151,10 @@ export function undoCarried(root: string): void {
   writeRecord(root, { ...record, system: record.before.system, isWritten: true })
 }
 
-/** Splits the cloud-config into machine settings and the rest. Throws if it is unreadable, to keep its token safe. */
+/**
+ * Splits the cloud-config into machine settings and the rest. Throws if the file is unreadable, because rewriting it
+ * would then lose the network token.
+ */
 function partsOf(root: string): { machine: string; rest: string } {
   const errors: ConfigIssue[] = []
   const document = ConfigDocument.read(join(root, CLOUD_CONFIG), errors)

@@ -84,7 +84,10 @@ export async function judge(
   return { faults: errors, remarks: isSure ? [] : cloudInitErrors }
 }
 
-/** Lists the interface sets to validate: none, and each MAC address with the others in its bond or bridge. */
+/**
+ * Lists the simulated machines for which netplan validates the configuration: one without known interfaces, and one for
+ * each MAC address together with the other members of its bond or bridge.
+ */
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])

@@ -100,7 +100,8 @@ export function cloudInitOf(
     taken.add(free)
     return free
   }
-  // useradd fails if a group has the account's name. Use `users` then: joining a group like `admin` grants rights.
+  // useradd fails if a group has the account's name. Such an account gets the primary group `users`, because joining
+  // the existing group, such as `admin`, could grant it privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())

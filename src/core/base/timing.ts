@@ -2,7 +2,10 @@
 
 /** How often a node renews its gossip record during discovery, to show that it is still alive. */
 export const RECORD_RENEW_MS = 10_000
-/** The record renewal interval once the cluster has formed. It only repairs gossip: 20 bytes/s with ten nodes. */
+/**
+ * How often a node renews its gossip record once the cluster has formed. Renewals then only make up for lost updates,
+ * and cost 20 bytes/s with ten nodes.
+ */
 export const RECORD_FORMED_RENEW_MS = 300_000
 /** A gossip record counts as stale after three missed renewals. */
 export const RECORD_FRESH_MS = 30_000
@@ -21,7 +24,10 @@ export const SHARED_WORK_FROM = 8
 export const RECORD_BUCKETS = 64
 /** The maximum number of records per gossip response. A new node fetches the rest from other peers. */
 export const RECORDS_PER_ANSWER = 2 * RECORDS_PER_MESSAGE
-/** How many earlier plans are kept as bases for patches. This covers half a minute of admissions. */
+/**
+ * How many earlier plans are kept, so that a lagging peer can be sent a diff. This covers half a minute while nodes are
+ * joining.
+ */
 export const PLANS_REMEMBERED = 16
 /** The pause between admission batches in a large cluster, because each batch makes every node write to disk. */
 export const ADMIT_PAUSE_MS = 2_000
@@ -59,8 +65,8 @@ export const BOOTSTRAP_BACKOFF_MAX_MS = 10_000
 /** The longest time that a repeating bootstrap candidate is ignored, so that it cannot starve other candidates. */
 export const CANDIDACY_PAUSE_MAX_MS = 60_000
 /**
- * How long a peer's datastore files without a plan block bootstrap, to let the machines of that cluster boot. The wait
- * is limited because anyone can claim to have such files.
+ * How long bootstrap waits if a peer has datastore files but no cluster state. The files may belong to an existing
+ * cluster whose machines are still booting. The wait is limited because anyone can claim to have such files.
  */
 export const ORPHAN_DATA_MS = 10 * 60_000
 /** How long a node waits for another bootstrap candidate to succeed before it may become a candidate itself. */
@@ -68,7 +74,10 @@ export const BOOTSTRAP_PATIENCE_MS = 3_000
 /** The largest term increase per message, so that a malicious peer cannot exhaust the term numbers. */
 export const TERM_JUMP_MAX = 1_000
 
-/** The leader's heartbeat interval. At 1 s it was half of an idle server's work. Crashes show as disconnects. */
+/**
+ * The leader's heartbeat interval. At 1 s, heartbeats were half of an idle server's work. A longer interval does not
+ * delay the detection of a crashed process, because its connections close.
+ */
 export const LEADER_HEARTBEAT_MS = 2_000
 /** The minimum election timeout when no leader is known. It is well above a round trip (Raft §9.3). */
 export const LEADERLESS_ELECTION_MIN_MS = 2_500
@@ -82,7 +91,10 @@ export const ELECTION_BROKEN_JITTER_MS = 500
 export const LEADER_QUORUM_MS = 6_000
 /** How long an agent that lost its connection to the leader waits for a reply over a new connection. */
 export const LEADER_RECONNECT_MS = 4_000
-/** How long a single voter waits for a new second voter to sign. This allows a few round trips and a write. */
+/**
+ * How long a cluster's only voter waits for a second server to sign its own promotion. This allows a few round trips
+ * and a write.
+ */
 export const SECOND_VOTER_MS = 5_000
 /** The retry interval for messages that move a peer to another cluster generation. */
 export const GENERATION_RETRY_MS = 2_000
@@ -93,8 +105,8 @@ export const GENERATION_SHOWN_MS = 30_000
 /** How long `muster recover` waits for peers. This allows a round trip, a plan transfer and a slow write. */
 export const SURVEY_MS = 3_000
 /**
- * The limit on a cluster generation's chain of voter changes, which a returning node must verify in full. Completing a
- * removal and returning to earlier voters are exempt (plan.ts).
+ * The maximum number of voter changes per cluster generation, because a returning node must verify every change.
+ * Completing a removal and returning to earlier voters are exempt (plan.ts).
  */
 export const VOTER_CHANGES_MAX = 250
 
@@ -110,7 +122,10 @@ export const ADDRESS_PROMISE_MS = 5_000
 
 /** How long a server keeps its manifests after a heartbeat. This tolerates one lost and one late heartbeat. */
 export const MANIFEST_LEASE_MS = 6_000
-/** A new manifest lease needs heartbeats over this period, so that a burst of delayed ones is not enough. */
+/**
+ * A server must receive leader heartbeats for this long before it applies manifests again. A burst of delayed
+ * heartbeats would not prove that its manifests are current.
+ */
 export const MANIFEST_STEADY_MS = 3_000
 /** The longest that an unreachable server's manifest lease can last, even if a deposed leader renews it. */
 export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
@@ -134,7 +149,10 @@ export const FAILOVER_FORGET_MS = 10 * 60_000
 export const APPS_LOOK_MS = 2_000
 /** How long the core waits for the host to report app readiness. This exceeds the host's request timeouts. */
 export const APPS_ANSWER_MS = 30_000
-/** A longer wait for apps is reported as a problem. A leader that does not know their earlier state continues. */
+/**
+ * A rollout that waits longer than this for apps reports a problem. If the leader does not know which apps were healthy
+ * before the rollout, it stops waiting.
+ */
 export const APPS_PATIENCE_MS = 5 * 60_000
 
 export const REPLICATION_RETRY_MS = 400
@@ -169,7 +187,10 @@ export const RETURN_RETRY_MS = 10_000
 
 /** The minimum interval between requests for a genesis, because many peers advertise the same one at once. */
 export const GENESIS_ASK_MS = 500
-/** How long an unverified genesis blocks bootstrap. This lets a whole rack boot, and limits false claims. */
+/**
+ * How long bootstrap waits for a peer to prove its claim that a cluster already exists. This is long enough for a rack
+ * to boot, and limits the delay from a false claim.
+ */
 export const GENESIS_PROOF_MS = 10_000
 /** How often a node reconsiders a cluster that it refused to join, in case the reason no longer applies. */
 export const GENESIS_REFUSED_MS = 10_000
@@ -185,7 +206,9 @@ export const RECALL_MS = 10_000
 export const RECALL_RETRY_MS = 1_000
 
 export const PERMIT_RETRY_MS = 500
-/** All permits for a disruption must arrive within this time, which is one round trip on a bad link. */
+/**
+ * All approvals (permits) for taking a server down must arrive within this time, which is one round trip on a bad link.
+ */
 export const PERMIT_ROUND_MS = 3_000
 /** A reboot permit expires after this time, because another server may have gone down since. */
 export const REBOOT_PERMIT_MS = 60_000
@@ -213,13 +236,13 @@ export const OS_STEADY_MS = 10_000
 export const OS_ROLLOUT_STEP_MS = 20 * 60_000
 /** A server without a leader for this long is part of no quorum. This exceeds any election, lease or permit. */
 export const ISOLATED_MS = 90_000
-/** A longer gap between two isolation checks means that the process was frozen. Checks run every 1 to 2 s. */
+/** A server checks every 1 to 2 s whether it is isolated. A gap longer than this means that its process was frozen. */
 export const ISOLATED_GAP_MS = 10_000
 /** How long a leaderless datastore may go without answering: k3s exits without a quorum, and etcd is slow. */
 export const DATASTORE_SILENT_MS = 30_000
 /** How long a guarded command waits for permits (two rounds) before it is told which voters are missing. */
 export const GUARDED_COMMAND_ASK_MS = 6_000
-/** A disruption lock is released if its guarded command does not use it this long. This allows a slow start. */
+/** The disruption lock is released if `muster run` leaves it unused for this long, which allows for a slow start. */
 export const GUARDED_COMMAND_ABANDONED_MS = 15_000
 /** A queued guarded command is dropped if it stops polling for this long. It normally polls every second. */
 export const GUARDED_COMMAND_FRESH_MS = 4_000
@@ -234,7 +257,9 @@ export const SHARED_PROBLEM_REPEAT_MS = 10_000
 export const SHARED_PROBLEM_GONE_MS = 30_000
 /** How often the leader checks for failed servers and advances removals. */
 export const MEMBERSHIP_MS = 500
-/** A server resets its counters of peer downtime after being away this long. A reboot or update takes less. */
+/**
+ * A server forgets how long its peers have been down if it was itself away this long. A reboot or update is shorter.
+ */
 export const SILENCE_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const SILENCE_KEPT_MS = 60_000
@@ -260,7 +285,10 @@ export const LOCK_LONG_MS = 5 * 60_000
 /** How often the leader republishes its DHT record. Records last for hours, but the peers storing them may not. */
 export const PUBLISH_MS = 10 * 60_000
 
-/** How long a node waits for peers to offer a file before it uses the origin URL: a redial and a slow reply. */
+/**
+ * How long a node waits for peers to offer a file before it uses the origin URL. This allows a reconnection and a slow
+ * reply.
+ */
 export const CONTENT_SETTLE_MS = 10_000
 /** How long a node has to start a download before the next node in order tries. */
 export const CONTENT_TURN_MS = 4_000

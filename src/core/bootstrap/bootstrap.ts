@@ -136,14 +136,17 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   // The wait for late machines is limited, because anyone with the token can keep creating new identities.
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
-  // After another candidate times out, the rank delays apply again, so that not all nodes compete at once.
+  // After another candidate times out, each node waits a different time again, so that they do not all compete.
   const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
   const rankedAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
   return Math.max(rankedAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
-/** An agent-only machine may only re-propose an accepted genesis, because a new one might contain no server. */
+/**
+ * A machine that cannot be a server may only repeat an already accepted cluster proposal (genesis), because a proposal
+ * of its own might contain no server.
+ */
 const mayPropose = ({ claim, durable }: NodeState): boolean =>
   claim.serverPreference !== 'never' || durable.founding.accepted !== null
 
@@ -266,8 +269,9 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 }
 
 /**
- * Whether to delay a promise until latencies are measured, because they affect the server preference in it. Only a new
- * connection to the candidate causes a delay, regardless of which other peers connect.
+ * Whether to delay a Paxos promise until latencies are measured. The promise states whether this machine is suitable as
+ * a server, which depends on its latency. Only a new connection to the candidate causes a delay, regardless of which
+ * other peers connect.
  */
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)

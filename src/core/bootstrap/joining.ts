@@ -19,7 +19,9 @@ export interface JoiningState {
   refused: string
   /** The verified geneses of other clusters. This node forwards them together with its own. */
   readonly proven: Map<Digest, CertifiedGenesis>
-  /** The IDs of advertised but unverified geneses, with the end of each one's grace period. */
+  /**
+   * The IDs of clusters that peers advertise but have not proven, each with the time until which it delays bootstrap.
+   */
   readonly claimed: Map<Digest, Millis>
   trusted: number
   /** When this node first saw a machine that has datastore files but no genesis. */
@@ -38,7 +40,7 @@ export const startJoining = (now: Millis): JoiningState => ({
 /** How many other clusters are remembered. The limit is low, because one token should have only one cluster. */
 const PROVEN_MAX = 4
 const CLAIMED_MAX = 64
-/** Only this many unverified geneses get a grace period, so that false claims cannot block bootstrap forever. */
+/** Only this many unverified clusters may delay bootstrap, so that false claims cannot block it forever. */
 const TRUSTED_MAX = 3
 
 export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {

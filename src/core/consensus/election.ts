@@ -63,7 +63,10 @@ export function tickElection(step: Step): void {
   if (replication.role !== 'idle' && now >= replication.electionAt) askForVotes(step, true)
 }
 
-/** Returns when the leader times out. Agents only get replies, so their timeout needs an unanswered request. */
+/**
+ * Returns when this node considers the leader lost. The leader sends heartbeats to an agent only as replies, so an
+ * agent also waits until one of its own heartbeats has gone unanswered.
+ */
 function leaderLostAt(state: NodeState): Millis {
   const { leader, role, heardLeader, askedLeader } = state.replication
   if (leader === null) return NEVER
@@ -97,7 +100,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // An agent's last reply may be old, so restart its leader timeout with just enough time to reconnect.
+  // The leader's last reply to an agent may be old, so the agent's timeout could expire at once. Reset it to leave just
+  // enough time to reconnect.
   const timeoutMs = leaderSilentAfterMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }

@@ -23,7 +23,7 @@ export function memberHeartbeatMs(state: NodeState): number {
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // An agent leaves the idle role once it has signed the entry that makes it a voter.
+  // An agent that has signed its own promotion to voter is no longer `idle`, and sends heartbeats more often.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS
@@ -41,7 +41,10 @@ export function silentAfterMs(state: NodeState, id: NodeId): number {
 export const factsStaleAfterMs = (state: NodeState): number =>
   Math.max(FACTS_REPEAT_MS, 2 * memberHeartbeatMs(state))
 
-/** Returns the leader timeout. It can be longer on agents, which only get replies to their own heartbeats. */
+/**
+ * Returns how long this node waits without a message before it considers the leader lost. Agents in large clusters wait
+ * longer, because they send heartbeats less often and the leader only replies to those.
+ */
 export function leaderSilentAfterMs(state: NodeState): number {
   const isAgent = state.replication.role === 'idle'
   return isAgent && !isOnTrial(state)

@@ -125,7 +125,10 @@ function hasStaleFacts(state: NodeState, id: NodeId): boolean {
   return (heard.get(id) ?? 0) - lastAt >= factsStaleAfterMs(state)
 }
 
-/** Returns a node's stage. Heartbeats must be missing for a while to mean `blocked`: it may just have woken up. */
+/**
+ * Returns a node's stage. A node counts as `blocked` only after its heartbeats have been missing for a while, because
+ * it may just have woken up.
+ */
 function stageIn(state: NodeState, id: NodeId): NodeStage {
   const told = state.heartbeats.facts.get(id)
   if (told === undefined) return 'discovering'
@@ -432,7 +435,8 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   if (certified !== null && message.planIndex < certified.index) {
     sharePlan(step, from, message.planIndex)
   }
-  // Only agents get a reply, since voters get heartbeats. A new term in the reply makes the agent resend its status.
+  // Reply only to agents, because the leader sends periodic heartbeats to voters anyway. A new term in the reply makes
+  // the agent resend its status.
   if (!votersOf(state).includes(from)) answerHeartbeat(step, from, isOurTerm ? message.seen : 0)
 }
 

@@ -13,7 +13,7 @@ import { type Plan, settingsOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { Leadership } from './roles.ts'
 
-/** How long the first entry waits for a founder whose level the leader has never seen. */
+/** How long a new cluster's leader waits to learn which format level each initial member supports. */
 const UNKNOWN_FOUNDER_WAIT_MS = 60_000
 
 /** The highest format level that each founder supported during bootstrap. */
@@ -24,8 +24,9 @@ const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
   recordOf(state, id)?.rules ?? state.founderLevels.get(id)
 
 /**
- * Stores the founders' levels, from this machine's first promise until the first entry. Records are kept only in
- * memory, so after a power cut the leader would otherwise not know the level of a founder that is still off.
+ * Keeps the format levels of the initial members (founders) on disk, from this machine's first Paxos promise until the
+ * first log entry. Gossip records are kept only in memory, so after a power cut the leader would otherwise not know the
+ * level of a founder that is still off.
  */
 export function storeFounderLevels({ state, effects }: Step): void {
   const { founding, genesis, certified } = state.durable
@@ -45,7 +46,10 @@ export function storeFounderLevels({ state, effects }: Step): void {
   effects.push({ kind: 'founder-levels', levels })
 }
 
-/** Queues the level for the first entry. `leadership.isFirst` stays true while that entry must wait for a founder. */
+/**
+ * Queues the format level for the cluster's first log entry. `leadership.isFirst` stays true while the leader waits to
+ * learn an initial member's level.
+ */
 export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
   const { state, now } = step
   if (!leadership.isFirst) return
@@ -62,7 +66,7 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )
-  // The level precedes any admission, because a newcomer may run an older release.
+  // Set the format level before admitting any node, because a new node's release may be too old for that level.
   leadership.queue.unshift({
     kind: 'level',
     level,

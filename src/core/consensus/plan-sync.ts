@@ -77,7 +77,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // A node with a stale disk adopts no plan, but keeps the signatures so that it can report them to their signers.
+    // A node whose disk is an outdated copy adopts no plan. It still keeps the plan's signatures, which their signers
+    // ask for to check whether their own disks are outdated.
     keepSignatures(step, certified)
     return
   }

@@ -127,7 +127,7 @@ function appendNext(step: Step): void {
     const cause: Cause = { what, by: state.id, term: voting.term, index, at }
     const changed = applyCause(crypto, plan, cause)
     const isVoterChange = changed !== null && !sameItems(changed.voters, plan.voters)
-    // Voter changes get their own entry, so that no entry has two.
+    // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
     if (isVoterChange && causes.length > 0) break
     leadership.queue.shift()
     // Check the quorum again, because a removal that was safe when it was queued may no longer be safe.
@@ -169,7 +169,10 @@ function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
   return voters.find((id) => !next.voters.includes(id)) ?? null
 }
 
-/** When one voter becomes two, the new voter signs first. Otherwise its failure would lose the quorum forever. */
+/**
+ * When a second voter is added, it signs the change before the leader does. Otherwise, if the new voter failed, the
+ * leader would be bound to a quorum of two that it could never reach.
+ */
 const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolean =>
   certified.plan.voters.length === 1 && plan.voters.length === 2
 

@@ -21,7 +21,10 @@ import { votersOf } from './voters.ts'
 
 type TermMessage = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
 
-/** Whether a message states the sender's own term. Second-hand terms are ignored, and plans prove their own. */
+/**
+ * Whether a message states the sender's own term. A term that the sender only relays is ignored, and a plan's term is
+ * proven by its signatures.
+ */
 const claimsTerm = (message: Message): message is TermMessage => {
   switch (message.kind) {
     case 'poll':
@@ -44,7 +47,8 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   const { role, leaderTerm } = state.replication
   const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
   if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
-  // An agent compares with the last leader's term, because it may have voted for a losing candidate in a later one.
+  // An agent checks the message against its last leader's term. The agent's own term may be higher than any leader's,
+  // if it voted for a candidate that lost.
   return message.term >= leaderTerm && message.term <= leaderTerm + TERM_JUMP_MAX
 }
 

@@ -31,7 +31,10 @@ export const isLeader = (state: NodeState): boolean => state.replication.leaders
 
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
 
-/** Whether the core may instruct the host. Removed nodes and nodes with a stale disk may, to stop services. */
+/**
+ * Whether the core may instruct the host. This is true even on a removed node or a node with a stale disk, because the
+ * core must stop that node's services.
+ */
 export const mayGiveHostOrders = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
 
@@ -63,7 +66,8 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
   const { certified, voting } = state.durable
-  // `accepted` is always the newer of the two, because a certified plan clears any entry that it supersedes.
+  // An accepted entry is always newer than the certified plan, because a certified plan clears any entry that it
+  // supersedes.
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 

@@ -180,7 +180,10 @@ const nodeOf = (
   datastore: reply?.datastore ?? null,
 })
 
-/** Returns a generation proposed by another server, which takes priority over a new one. Proven ones come first. */
+/**
+ * Returns a recovery that another server has proposed, so that this server does not start a competing one. Fully
+ * authorised proposals are preferred.
+ */
 function existingProposal(state: NodeState): GenerationProposal | null {
   const known = certifiedOf(state)?.index ?? 0
   // Ignore unconfirmed proposals that are based on an older plan than this node's.
@@ -272,7 +275,10 @@ function propose(
 /** The conditions that stop a server from voting, but do not exclude it from a new cluster generation. */
 const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
-/** Whether the datastore works with only the survivors. Uses etcd's voter list, which may exceed the plan's. */
+/**
+ * Whether the datastore works with only the survivors. Uses etcd's own voter list, because etcd may have members that
+ * the plan does not list.
+ */
 function datastoreSurvives(
   plan: Plan,
   survivors: readonly NodeId[],

@@ -38,7 +38,10 @@ export const startAdmission = (now: Millis): AdmissionState => ({
   returns: false,
 })
 
-/** The base interval of DHT lookups. Each costs peers a few hundred milliseconds, so larger clusters slow down. */
+/**
+ * The base interval of DHT lookups. Each costs peers a few hundred milliseconds, so the interval grows with the
+ * cluster's size.
+ */
 const LOOKUP_MS = 5_000
 
 export function tickAdmission(step: Step): void {

@@ -27,7 +27,10 @@ export function mayHear(step: Step, from: NodeId, message: Message): boolean {
   return false
 }
 
-/** Whether the sender is in another cluster generation. It must learn of this one before it can verify the plan. */
+/**
+ * Whether the sender is in another cluster generation. Such a sender needs this node's generation to verify the plan
+ * that removed it.
+ */
 const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||
   (message.kind === 'digest' && (message.era ?? state.genesisId) !== generationOf(state))

@@ -3,7 +3,10 @@ import type { NodeId } from '../base/ids.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
 
-/** The reset marker is no longer known. Format level 15 keeps it only while the removal is in the history. */
+/**
+ * Means that the plan no longer shows whether a node's removal was a factory reset. Format level 15 records this only
+ * in the plan's history, which drops old entries.
+ */
 export const MARK_FORGOTTEN = 'forgotten'
 
 /**

@@ -17,7 +17,10 @@ export function olderMembersError(state: NodeState, plan: Plan, level: number): 
   return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
 }
 
-/** Checks that the level can be raised. All members must be reachable, since one may have booted an older image. */
+/**
+ * Checks that the format level can be raised. All members must be reachable, because an unreachable member may have
+ * booted an OS image with an older muster release.
+ */
 export function raiseError({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
   const unknown = plan.members.filter(
     ({ id }) =>
@@ -32,7 +35,10 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   )
 }
 
-/** Rejects raising the format level while an OS image is staged, since it was checked only for the current one. */
+/**
+ * Rejects raising the format level while an OS image is staged, because the image's muster release was checked only
+ * against the current level.
+ */
 function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null
   const waiting = members.filter(

@@ -68,7 +68,10 @@ async function isImageBased(shell: Shell): Promise<boolean> {
   return exitCode === 0 && bootcSchema.safeParse(jsonOrNull(stdout)).success
 }
 
-/** Whether rpm-ostree did the last upgrade. bootc names slots by image, not commit, and would not recognise it. */
+/**
+ * Whether rpm-ostree did the last upgrade. rpm-ostree identifies a deployment by its commit and bootc by its image, so
+ * bootc would not recognise the recorded deployment.
+ */
 async function isByRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
   const last = await lastArmed(join(stateDirectory, RECORD))
   if (last === null || !(await shell.has('rpm-ostree'))) return false

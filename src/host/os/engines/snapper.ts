@@ -25,7 +25,7 @@ const listSchema = z.record(
   ),
 )
 const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
-/** Matches the URLs of local repositories, whose indexes differ between machines even if the packages are equal. */
+/** Matches the URLs of local zypper repositories, whose metadata differs between machines even for equal packages. */
 const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
 /** zypper's cache of repository indexes, which all snapshots share. */
 const INDEX_CACHE = '/var/cache/zypp/raw'
@@ -105,7 +105,7 @@ export class SnapperTool implements SlotTool {
     const indexes: string[] = []
     for (const { alias } of asked) {
       const index = await this.#shell.read(`${INDEX_CACHE}/${alias}/repodata/repomd.xml`)
-      // Machines can only compare their repository state if every index is available.
+      // The fingerprint must cover every zypper repository, so it is unknown if a repomd.xml is not cached.
       if (index === null) return null
       indexes.push(index)
     }
@@ -124,7 +124,8 @@ export class SnapperTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // health-checker's state file gives no reason: with systemd-boot, version 1.13 empties it after a healthy boot.
+    // health-checker's state file cannot show why a boot failed: with systemd-boot, version 1.13 empties it after a
+    // healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {

@@ -31,7 +31,10 @@ export function toConfirm<A, E>(
   )
 }
 
-/** Returns the attempt to roll back, or null if done. Confirmed attempts qualify too, for a cluster-wide rollback. */
+/**
+ * Returns the OS upgrade attempt to roll back, or null if it is already rolled back. A confirmed upgrade qualifies too,
+ * because an operator can roll back the whole cluster.
+ */
 export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt: number): A | E | null {
   if (ended?.attempt === attempt && ended.how === 'rolled-back') return null
   const last = armed ?? ended

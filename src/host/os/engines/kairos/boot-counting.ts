@@ -41,7 +41,7 @@ export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TE
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
   const text = env.get(TRIES) ?? ''
   const left = /^\d{1,3}$/.test(text) ? Number(text) : null
-  // A counter that is unchanged after a boot means Kairos' own GRUB configuration, which does not count.
+  // If a boot left the counter unchanged, the machine uses Kairos' own GRUB configuration, which counts no boots.
   return isBooted && left === TRIES_MAX ? null : left
 }
 

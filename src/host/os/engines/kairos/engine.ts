@@ -73,7 +73,8 @@ export class KairosEngine implements SlotEngine {
     const fallback = fallbackOf(facts)
     const imageOf = (uuid: string | null) => record.images.find((image) => image.uuid === uuid)
     const running = imageOf(facts.bootedUuid)
-    // Check the file too: after a power cut, the record may list an image that was already moved to active.img.
+    // Check that the staged file exists. After a power cut, slots.json may list a staged image that was already moved
+    // to active.img.
     const isStaged = (await this.#disk.size(this.#layout.transition)) !== null
     const slot = async (name: 'active' | 'passive'): Promise<SlotStatus['slots'][number]> => {
       const uuid = uuids[name]
@@ -195,7 +196,8 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.writable(async () => {
       const from = { slot: booted.slot ?? 'unknown', uuid: bootedUuid }
       const armed = { ...(swapped ?? { digest, uuid, bootId: booted.bootId, from }), attempt }
-      // Point GRUB away from the active slot until the swap. It may hold a failed image that new counters would boot.
+      // Point GRUB away from the active slot until the new image is in place. The slot may still hold a failed image,
+      // which GRUB would boot again once the boot counters are reset.
       const same = booted.slot === 'recovery' ? assessment.ENTRY_RECOVERY : assessment.ENTRY_PASSIVE
       if (swapped === null) await this.#bootNext(same)
       await this.#write({ ...record, armed })
@@ -418,7 +420,7 @@ export class KairosEngine implements SlotEngine {
 
   async #recovery({ recovery, images }: SlotRecord): Promise<SlotStatus['slots'][number]> {
     const image = images.find(({ digest }) => digest === recovery)
-    // Use the record if possible, because the recovery partition is usually not mounted.
+    // Identify the recovery image from slots.json if possible, because the recovery partition is usually not mounted.
     if (image !== undefined) {
       return { slot: 'recovery', digest: image.digest, version: image.version, state: 'good' }
     }

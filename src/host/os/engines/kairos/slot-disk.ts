@@ -166,7 +166,8 @@ async function whileWritable<T>(mountPoint: string, action: () => Promise<T>): P
   try {
     return await action()
   } finally {
-    // This fails while the running slot's unlinked file is in use. The partition then stays writable until reboot.
+    // The read-only remount fails while the system runs from a deleted image file. The partition then stays writable
+    // until reboot.
     if (mode === 'ro') await runProgram('mount', ['-o', 'remount,ro', mountPoint])
   }
 }
