@@ -140,7 +140,7 @@ describeNeeds(['double'], 'a node', () => {
     await make('web-3', agent.self.name, 'ReplicaSet')
     const { fault } = await agent.changeWorkload('drain')
     expect(fault).toMatch(
-      /default\/web-3 did not leave within 1 s: Cannot evict pod as it would violate the pod's disruption budget/,
+      /default\/web-3 could not be evicted within 1 s: Cannot evict pod as it would violate the pod's disruption budget/,
     )
     expect(await pods()).toEqual(['web-3'])
     await restored(agent)

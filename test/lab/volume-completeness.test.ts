@@ -65,7 +65,7 @@ it('reports a dump that wrote nothing, and a snapshot that restic cannot read', 
   await rig.machine.handlers.look({ path }, PACE.signal)
   await rig.sh(': >empty.sql', path)
   const first = await rig.save(method)
-  expect(first).toMatchObject({ kind: 'unfit', misfit: 'its dump command wrote nothing to the volume' })
+  expect(first).toMatchObject({ kind: 'unfit', misfit: 'the dump command wrote nothing to the volume' })
   await rig.sh('echo rows >dump.sql', path)
   const second = await rig.save({ ...method, file: 'dump.sql', printedBytes: 1e6 })
   expect(second.kind).toBe('dump')

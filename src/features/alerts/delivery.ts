@@ -43,7 +43,10 @@ const FAILURES_SHOWN = 4
 /** After this many failures, an event with a rejected text is sent without it, so that it blocks no later events. */
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
-const SHORT = { message: 'the receiver refused this event’s text', hint: '`muster events` shows it' } as const
+const SHORT = {
+  message: 'the receiver refused this event’s text',
+  hint: '`muster events` shows the full text',
+} as const
 
 const REFUSED = 'check the URL in `muster.events`, and whether `format` is what the receiver expects'
 

@@ -89,8 +89,8 @@ const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
 const noApiHere = (): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_NO_KUBERNETES',
-    'it does not run the Kubernetes API',
-    'ask a server that is ready',
+    'the machine does not run the Kubernetes API',
+    'run the command on a server that `muster status` shows as ready',
   )
 
 export function startApps(options: FeatureContext & ReadBackOptions): Apps {
@@ -269,5 +269,5 @@ const refusedApp = ({ name, reason }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
   severity: 'error',
   message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
-  hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; it is tried again until then`,
+  hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
 })

@@ -102,7 +102,7 @@ export function parseHeader(
   const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
   if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0)
-    throw damaged(what, 'it does not start like one')
+    throw damaged(what, 'it does not start with a backup header')
   const head = bytes.subarray(0, length)
   try {
     const about = backupHeaderSchema.parse(
@@ -125,7 +125,7 @@ export async function sealBackup(
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
   const head = Buffer.from(`${isOld ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
-  if (head.length > HEADER_MAX) throw new RangeError('the first lines of a backup are too long')
+  if (head.length > HEADER_MAX) throw new RangeError('the backup header is too long')
   const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
   cipher.setAAD(head)
   const hash = createHash('sha256')

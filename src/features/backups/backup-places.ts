@@ -44,7 +44,7 @@ export class BackupPlaces {
     if (cluster !== null) return cluster
     throw new BackupError(
       'this node is not in a cluster with a datastore',
-      '`muster status` shows what it is waiting for',
+      '`muster status` shows what this node is waiting for',
     )
   }
 

@@ -6,7 +6,8 @@ import type { BackupError } from './backup-errors.ts'
 export const UNSCHEDULED: HostProblem = {
   code: 'backup.unscheduled',
   severity: 'info',
-  message: 'the datastore has no regular backups: this cluster is older than muster’s automatic ones',
+  message:
+    'the datastore has no regular backups: this cluster was created before muster enabled them by default',
   hint: 'write `muster: {backups: {every: 24h}}` into the configuration of all servers, or `every: 0s` to hide this message',
 }
 
@@ -26,7 +27,7 @@ export function backupProblems(
             code: 'backup.too-old',
             severity: 'warning',
             message: `${age === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${age} h old`}, though one was due${why}`,
-            hint: '`muster snapshot save` makes one now, or says what prevents it',
+            hint: '`muster snapshot save` makes a backup now, or shows why it fails',
           } as const,
         ]),
     ...[...lacking].flatMap(([{ name }, lacks]): HostProblem[] => {

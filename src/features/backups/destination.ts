@@ -68,7 +68,7 @@ export class BackupFolder implements BackupDestination {
     try {
       await copyFile(from, part)
       const { id } = await checkBackup(part)
-      if (id !== backup.id) throw new Error('the copy there differs from the original')
+      if (id !== backup.id) throw new Error('the stored copy differs from the original')
       await moveDurably(part, this.path(name))
     } finally {
       await rm(part, { force: true })

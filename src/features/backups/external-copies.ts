@@ -138,4 +138,7 @@ export class ExternalCopies {
 }
 
 const namesake = (name: string): BackupError =>
-  new BackupError(`there is already another backup called ${name}`, 'remove that one, or move it elsewhere')
+  new BackupError(
+    `there is already another backup called ${name}`,
+    'delete the existing backup, or move it elsewhere',
+  )

@@ -38,7 +38,7 @@ export async function findBackup(
     throw new BackupError(
       backup === undefined
         ? `no backup is called ${from}`
-        : `${from} may mean any of ${meant.length} backups`,
+        : `${from} is ambiguous: it matches ${meant.length} backups`,
       `see \`muster snapshot list\`${silent.length === 0 ? '' : `; no answer from ${silent.map(({ name }) => name).join(', ')}`}`,
     )
   const { name } = backup.about

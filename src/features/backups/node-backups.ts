@@ -25,7 +25,7 @@ export async function prepareRestore(
   // Another machine's disk cannot be checked from here, and without the backup its restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
-    return no('this machine cannot check whether the other one has unpacked the backup', hint)
+    return no('this machine cannot check whether another server has unpacked the backup', hint)
   }
   const fitting = await backups.hold(command.backup)
   if (fitting === null)
@@ -37,7 +37,7 @@ export async function prepareRestore(
   if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
   if (command.manifests !== undefined || isSameSet(fitting, present)) return command
   return no(
-    'the cluster’s manifests are not those of the backup, and would delete restored objects',
-    'update muster on the machine where you sign, or run `muster snapshot restore` on the server without --key',
+    'cannot restore: the cluster’s manifests differ from the backup’s, and applying them would delete restored objects',
+    'update muster on the computer that has your operator key, or run `muster snapshot restore` on the server without --key',
   )
 }

@@ -28,7 +28,7 @@ export async function openForRestore(
   const cluster = places.cluster()
   if (!isServer(cluster))
     throw new BackupError(
-      'this node is not a server',
+      'cannot restore a backup: this node is not a server',
       `run this on a server: ${cluster.servers.map(({ name }) => name).join(', ')}`,
     )
   try {

@@ -61,7 +61,10 @@ export class BackupSaver {
     const cluster = this.#places.cluster()
     const [token] = this.#options.tokens()
     if (token === null)
-      throw new BackupError('this node does not know the network’s token yet', 'try again in a moment')
+      throw new BackupError(
+        'cannot encrypt the backup: this node does not know the network’s token yet',
+        'try again in a moment',
+      )
     const at = clock.now()
     const name = given ?? `${cluster.network}-${timeText(at)}`
     if (!BACKUP_NAME.test(name)) throw invalidName(name)

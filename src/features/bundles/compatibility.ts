@@ -30,13 +30,13 @@ export function findIncompatibility(
   const programs = files.filter(({ what }) => what === 'program')
   if (programs.length > 0 && distribution.kind !== settings.distribution)
     return {
-      message: `it contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
+      message: `the bundle contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
       hint: 'make a bundle from the configuration that the machines have',
     }
   if (programs.length > 0 && !programs.some((file) => file.arch === arch))
     return {
-      message: `it contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
-      hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this one on a machine that it fits`,
+      message: `the bundle contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
+      hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this bundle on a machine with a matching architecture`,
     }
   if (isFounded || !files.some(isForDistribution)) return null
   const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
@@ -44,8 +44,8 @@ export function findIncompatibility(
   if (missing.length === 0) return null
   const brought = distribution.version ?? distribution.kind
   return {
-    message: `it lacks files that this machine’s configuration names (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
-    hint: 'make a bundle from the configuration that the machines have, or give all machines the configuration from which this one was made',
+    message: `the bundle lacks files that this machine’s configuration names (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
+    hint: 'make a bundle from the configuration that the machines have, or give all machines the configuration from which this bundle was made',
   }
 }
 

@@ -99,7 +99,7 @@ async function sizeOf(path: string): Promise<{ readonly size: number; readonly i
   }
 }
 
-const COPY_AGAIN = 'copy it again, then check the copy with `muster bundle check FILE`'
+const COPY_AGAIN = 'copy the bundle again, then check the copy with `muster bundle check FILE`'
 
 const notWhole = (path: string, why: string): ContentError =>
   new ContentError('MUSTER_E_CONTENT_FILE', `${path} is incomplete: ${why}`, COPY_AGAIN)
@@ -115,7 +115,7 @@ const noBundle = (path: string, why: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} is not a muster bundle: ${why}`,
-    'make one with `muster bundle make`, on a computer with internet',
+    'create a bundle with `muster bundle make`, on a computer with internet',
   )
 
 function unreadable(path: string, error: unknown): ContentError {

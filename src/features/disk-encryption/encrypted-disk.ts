@@ -139,7 +139,7 @@ export class EncryptedDisk {
     if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id))
       return {
         isUnknown: true,
-        message: `${leaver.name} did not report which disks it unlocks`,
+        message: `${leaver.name} did not report which encrypted disks depend on it as their unlock server`,
         hint: 'try again',
       }
     const rest = all.filter(

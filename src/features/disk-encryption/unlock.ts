@@ -54,13 +54,13 @@ export async function openByRecoveryKey(device: string, typed: string, name: str
   const { recovery } = await luks.read()
   if (recovery === undefined)
     throw new EncryptionError(
-      `muster has not encrypted ${device}`,
+      `${device} was not encrypted by muster`,
       'specify the device of the partition named "persistent"',
     )
   const { publicHalf, privateHalf } = recoveryPair(typed)
   if (recoveryName(publicHalf) !== recovery.name)
     throw new EncryptionError(
-      `that is the recovery key ${recoveryName(publicHalf)}, and this disk needs ${recovery.name}`,
+      `you entered the recovery key ${recoveryName(publicHalf)}, and this disk needs ${recovery.name}`,
       'use the recovery key of the image that this machine was installed from',
     )
   const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {

@@ -11,4 +11,4 @@ export class NoResetError extends HintedError<'MUSTER_E_NO_RESET'> {
 
 /** The hint for systems that do not support a factory reset. */
 export const WITHOUT_ERASING =
-  '`muster node remove NAME` takes it out, and `muster reset` on the machine then makes it a new one, but deletes nothing'
+  '`muster node remove NAME` removes the machine from the cluster, and `muster reset` on the machine then gives it a new identity, but deletes nothing'

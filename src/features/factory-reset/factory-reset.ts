@@ -145,8 +145,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         const { self, act, turns } = options.status()
         if ([act, ...turns].some((each) => each?.node === self.name))
           throw new NoResetError(
-            'it is in the middle of another change',
-            'wait until `muster lock list` does not show it',
+            'the machine holds a disruption lock for another operation',
+            'wait until `muster lock list` no longer shows the machine',
           )
         if (mark === null) return kind
         await keepCluster()

@@ -41,28 +41,34 @@ const KAIROS_ENTRY = 'statereset'
 export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetMethod {
   const at = (path: string): string => join(root, path)
   if (existsSync(at('run/cos/recovery_mode')))
-    throw new NoResetError('it runs its recovery system', 'choose "factory reset" in its boot menu')
+    throw new NoResetError(
+      'the machine is running its recovery system',
+      'choose "factory reset" in its boot menu',
+    )
   const isOwn = existsSync(at(SCRIPT))
   if (!existsSync(at('run/cos')))
     throw new NoResetError(
-      'its system has no separate data partition, so it has no factory reset',
+      'the machine’s OS has no separate data partition, so it has no factory reset',
       WITHOUT_ERASING,
     )
   if (!isOwn && !existsSync(at('etc/kairos-release')))
     throw new NoResetError(
-      'its system has no factory reset',
-      `upgrade it to a system of \`muster image build\` first; or ${WITHOUT_ERASING}`,
+      'the machine’s OS has no factory reset',
+      `upgrade the machine to an image from \`muster image build\` first; or ${WITHOUT_ERASING}`,
     )
   if (!existsSync(at('oem')))
-    throw new NoResetError('it has no /oem, and would lose its cloud-config', WITHOUT_ERASING)
+    throw new NoResetError(
+      'the machine has no /oem partition, so a reset would erase its cloud-config',
+      WITHOUT_ERASING,
+    )
   if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev)
     throw new NoResetError(
-      `its identity is in ${stateDirectory}, which a reset does not erase`,
+      `the machine’s identity is in ${stateDirectory}, which a reset does not erase`,
       WITHOUT_ERASING,
     )
   if (isOwn) {
     if (!existsSync(at('dev/disk/by-partlabel/persistent')))
-      throw new NoResetError('its disk has no partition named "persistent"', WITHOUT_ERASING)
+      throw new NoResetError('the machine’s disk has no partition named "persistent"', WITHOUT_ERASING)
     return {
       kind: 'muster',
       order: () => writeDurably(at(ORDER), ''),
@@ -71,8 +77,8 @@ export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetMetho
   }
   if (!hasKairosEntry(at(KAIROS_PATHS.state)))
     throw new NoResetError(
-      'its boot menu was written by muster 0.1, and has no entry for the reset of Kairos',
-      `install it again with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
+      'the machine’s boot menu was written by muster 0.1, and has no entry for the reset of Kairos',
+      `reinstall the machine with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
     )
   return {
     kind: 'kairos',

@@ -44,7 +44,11 @@ export function resetHandlers(
     if (from !== self) {
       // Only servers may call (rule 9). `isForServers` would drop the stream without telling an agent why.
       if (!members().some(({ id, role }) => id === from && role === 'server'))
-        return { ok: false, message: 'only a server may ask for this', hint: 'run the command on a server' }
+        return {
+          ok: false,
+          message: 'only a server may ask another machine to perform a factory reset',
+          hint: 'run the command on a server',
+        }
       log('info', 'reset.asked', { peer: from })
     }
     try {
@@ -52,7 +56,11 @@ export function resetHandlers(
     } catch (error) {
       if (error instanceof NoResetError) return { ok: false, message: error.message, hint: error.hint }
       log('error', 'reset.failed', { message: errorText(error) })
-      return { ok: false, message: 'it could not prepare the reset', hint: 'the log there says why' }
+      return {
+        ok: false,
+        message: 'the machine could not prepare the factory reset',
+        hint: 'run `muster logs` on that machine to see the cause',
+      }
     }
   }
   return [
@@ -85,6 +93,7 @@ export const resetCaller =
       })
       .catch((error: unknown): ResetResponse => {
         if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
-        const hint = 'bring it back; or run `muster node remove NAME`, and choose the reset in its boot menu'
+        const hint =
+          'bring the machine back online; or run `muster node remove NAME`, and choose the reset in its boot menu'
         return { ok: false, message: `${name} does not answer`, hint }
       })

@@ -42,7 +42,8 @@ const NETWORK_ERROR =
 /** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
 export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boolean }> {
   const [version, minor = '15'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
-  if (Number(minor) < 14) throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later there')
+  if (Number(minor) < 14)
+    throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later on that machine')
   return { restoresSparse: Number(minor) >= 15 }
 }
 

@@ -90,7 +90,7 @@ export function withDowntime(command: Command, { operator }: CommandIssuer, acce
 export function adoptDisk(driver: CoreDriver): CommandAnswer {
   const isAsked = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
   if (!isAsked) {
-    const message = 'there is nothing to adopt: this state was made on this machine'
+    const message = 'there is nothing to adopt: the state directory was created on this machine'
     return no(message, '`muster status` says what this node is waiting for')
   }
   driver.handle({ kind: 'adopt' })

@@ -130,5 +130,5 @@ const handlersOver = (view: DaemonParts) =>
 const NO_PLAN: ErrorDocument['error'] = {
   code: 'MUSTER_E_API_NO_PLAN',
   message: 'this node is not in a cluster yet',
-  hint: '`muster status` says what it is waiting for',
+  hint: '`muster status` shows what this node is waiting for',
 }

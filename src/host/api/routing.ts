@@ -149,12 +149,12 @@ const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
 const notFound: Refusal = {
   code: 'MUSTER_E_API_NOT_FOUND',
   message: 'this daemon has no such endpoint',
-  hint: 'the command and the daemon may have different versions: compare `muster version` with status',
+  hint: 'the command and the daemon may have different versions: compare `muster version` with the version in `muster status`',
 }
 const internal: Refusal = {
   code: 'MUSTER_E_API_INTERNAL',
   message: 'the daemon failed to answer',
-  hint: "the daemon's log says why",
+  hint: 'run `muster logs` to see the cause',
 }
 
 /** Streams items as JSON lines. A failed peer call becomes a 409, or a final error line once the stream has begun. */

@@ -73,7 +73,7 @@ export const meshOnlyCluster = (): DatastoreError =>
 export const memberRemoved = (path: string): DatastoreError =>
   failure(
     'datastore.member-removed',
-    'the datastore has permanently removed this member, so its data here is no longer of any use',
+    'the datastore has permanently removed this member, so the etcd data on this machine can no longer be used',
     `the node joins again by itself once all servers run this release of muster, and the old data stays in ${path}; or run \`muster reset\` here to join as a new node`,
   )
 
@@ -81,14 +81,14 @@ export const staleMember = (cluster: ServerAndPeers): DatastoreError =>
   failure(
     'datastore.stale-member',
     `the datastore still counts ${cluster.self.name} as a voter, but the data of that member is gone from this machine`,
-    `bring the data back; if it is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
+    `put the data directory back; if it is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
 export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPeers): DatastoreError =>
   failure(
     'datastore.wrong-cluster',
     `etcd reports the cluster ID ${found}, but the plan records ${wanted}`,
-    `muster joins and changes nothing; if the other servers are right, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
+    `muster does not join or change this datastore; if the other servers have the correct data, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
 /** The hint disables Debian's etcd service, which would otherwise occupy etcd's ports. */
@@ -128,7 +128,7 @@ export const brokenEtcd = (binary: string, found: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
     `${binary} is ${found}`,
-    `replace it with one that runs here; if it came with Debian's package: \`apt-get install --reinstall etcd-server\``,
+    `replace the file with an etcd binary for this machine; if it came with Debian's package: \`apt-get install --reinstall etcd-server\``,
   )
 
 export const slowEtcd = (binary: string, seconds: number): DatastoreError =>
@@ -149,7 +149,7 @@ export const portTaken = (address: string, port: number): DatastoreError =>
   failure(
     'datastore.port-taken',
     `TCP port ${port} on ${address} is taken by another program`,
-    `\`ss -tlnp sport = :${port}\` names it; if it is the etcd that Debian's package starts: \`systemctl disable --now etcd\``,
+    `\`ss -tlnp sport = :${port}\` shows the program; if it is the etcd that Debian's package starts: \`systemctl disable --now etcd\``,
   )
 
 export const addressMissing = (address: string): DatastoreError =>
@@ -203,7 +203,7 @@ export const unusableDirectory = (path: string, reason: string): DatastoreError 
   failure(
     'datastore.directory-unusable',
     `${path} cannot be used: ${reason}`,
-    'it must be a directory on a writable disk, and belong to the user who runs muster',
+    'the path must be a directory on a writable disk, and belong to the user who runs muster',
   )
 
 export const noMemberReachable = (names: readonly string[], reason: string): DatastoreError =>
@@ -252,7 +252,7 @@ export const notSaved = (output: string): DatastoreError =>
   failure(
     'datastore.not-saved',
     `could not save a snapshot of the datastore: ${output}`,
-    'try again, or on another server',
+    'try again, or run the command on another server',
   )
 
 export const keepsFailing = (times: number, how: string, output: string): DatastoreError =>
@@ -280,14 +280,14 @@ export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
   severity: 'error',
   message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
-  hint: 'power on or reconnect the missing servers, and it recovers by itself; if most of them are lost for good: `muster recover`',
+  hint: 'power on or reconnect the missing servers, and the datastore recovers by itself; if most of them are permanently lost, run `muster recover`',
 })
 
 export const movedAside = (paths: readonly string[]): HostProblem => ({
   code: 'datastore.moved-aside',
   severity: 'info',
   message: `data of an abandoned datastore was moved aside: ${paths.join(', ')}`,
-  hint: 'delete it when nobody needs it any more; muster never deletes it',
+  hint: 'delete the data when you no longer need it; muster never deletes it',
 })
 
 export function problemOf(error: unknown, directory: string): HostProblem {

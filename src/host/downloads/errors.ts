@@ -58,7 +58,7 @@ export const tooLarge = (what: string, bytes: number): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${what} has ${(bytes / 1024 ** 3).toFixed(1)} GiB, but machines share only files of up to ${ARTEFACT_BYTES_MAX / 1024 ** 3} GiB`,
-    'make it smaller: leave out what can be downloaded later, such as container images',
+    'make the file smaller: leave out what can be downloaded later, such as container images',
   )
 
 /** @param hasOlder whether a connected peer runs an older release that cannot send the file */

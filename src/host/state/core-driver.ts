@@ -178,7 +178,7 @@ const UNSURVEYED: RecoverySurvey = {
   proposal: null,
   refused: {
     message: 'the daemon stopped before it had contacted the other machines',
-    hint: 'start it, and try again',
+    hint: 'start the daemon, and try again',
   },
 }
 

@@ -23,7 +23,7 @@ export async function takeLock(path: string): Promise<Lock> {
       throw new StoreError(
         'MUSTER_E_STATE_IN_USE',
         `the state directory is in use by another muster${holder === null ? '' : ` (process ${holder})`}`,
-        '`muster status` shows the one that is running; to start another here, stop it first, such as with `systemctl stop muster`',
+        '`muster status` shows the running daemon; to start another, stop it first, such as with `systemctl stop muster`',
         { pid: holder },
       )
     }

@@ -58,7 +58,7 @@ function causeOf(errno: string): readonly [StoreErrorCode, string] {
     case 'EXDEV':
       return [
         'MUSTER_E_STATE_IO',
-        'it is a mount point or in use: move its content away yourself, then try again',
+        'the directory is a mount point or in use: move its content away yourself, then try again',
       ]
     default:
       return [

@@ -163,7 +163,7 @@ const newerError = (path: string, written: number, known: number): StoreError =>
   new StoreError(
     'MUSTER_E_STATE_NEWER',
     `${path} has version ${written}; this muster only knows versions up to ${known}, and leaves the file as it is`,
-    'start the newer muster that wrote it',
+    'start the newer muster that wrote the file',
     { written, known },
   )
 

@@ -367,7 +367,7 @@ describe('muster bundle load', () => {
     await lab().start()
     await make(configure({ arch: 'arm' }))
     await startMachine(configure())
-    expect((await load()).stderr).toContain('it contains k3s for arm, but this machine is')
+    expect((await load()).stderr).toContain('the bundle contains k3s for arm, but this machine is')
   })
 })
 

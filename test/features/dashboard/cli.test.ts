@@ -211,7 +211,9 @@ describe('muster dashboard', () => {
     expect(await read(`${home}in/shop-1/`)).toMatch(/^This page cannot be shown .*contexts.yaml/)
     const [first, second] = members.map(({ address }) => address)
     writeFileSync(here.contexts, text.replaceAll(second ?? '', first ?? ''))
-    expect(await read(`${home}in/shop-1/`)).toMatch(/^This page cannot be shown shop-1 was not asked/)
+    expect(await read(`${home}in/shop-1/`)).toMatch(
+      /^This page cannot be shown the request was not sent to shop-1/,
+    )
     writeFileSync(here.contexts, text)
     expect(await read(`${home}in/shop-1/`)).toContain('1 of 1 machines alive')
     expect(await read(`${home}in/shop-2/`)).toMatch(/^There is no such page/)

@@ -131,9 +131,9 @@ describe('a machine that was prepared for a factory reset', () => {
 
 it.each([
   ['a system with packages', [], /no factory reset.*deletes nothing/],
-  ['the image of 0.1', ['run/cos/active_mode'], /upgrade it/],
+  ['the image of 0.1', ['run/cos/active_mode'], /upgrade the machine/],
   ['recovery', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
-  ['Kairos on a disk of 0.1', [...KAIROS, 'run/initramfs/cos-state/grub.cfg'], /install it again/],
+  ['Kairos on a disk of 0.1', [...KAIROS, 'run/initramfs/cos-state/grub.cfg'], /reinstall the machine/],
 ])('%s refuses a factory reset, and says what works', async (_, files, said) => {
   const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
   expect(refusal).toMatch(said)

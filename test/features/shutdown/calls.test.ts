@@ -31,6 +31,6 @@ test('the first call asks for the member’s time, and the second follows at onc
 test('a member says why it stays on, but only to a call with the order', () => {
   expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
-  expect(answerToCall(null, ORDER, false).stays).toBe('it does not know that server')
+  expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')
   expect(answerToCall(stayingOn(GOING, 'Access denied', 0), ORDER, true).stays).toBe('Access denied')
 })

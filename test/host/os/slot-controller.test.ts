@@ -265,7 +265,7 @@ describe('a way back to what ran before', () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told({ fallback: { attempt: 9, reason: 'cannot go back: passive is empty' }, drained: null })
+    await told({ fallback: { attempt: 9, reason: 'cannot roll back: passive is empty' }, drained: null })
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
@@ -279,7 +279,7 @@ describe('a way back to what ran before', () => {
     machine.boot()
     await restart()
     running?.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    const reason = 'rebooted to go back, but booted the same system again'
+    const reason = 'rebooted to roll back, but booted the same system again'
     await told({ fallback: { attempt: 9, reason } })
     expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
   })

@@ -54,7 +54,7 @@ export async function archivesFor(
     const used = archive.images.filter((name) => named.has(name))
     if (used.length === 0)
       throw new UsageError(
-        `${file.name} has ${joinNames(archive.images)}, which the manifest does not name`,
+        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not name`,
         'correct the name or the tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
       )
     if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
@@ -65,7 +65,7 @@ export async function archivesFor(
     if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
       throw new UsageError(
         `${file.name} is for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
-        `build it with \`docker build --platform linux/${ofMachines[0]}\``,
+        `build the image with \`docker build --platform linux/${ofMachines[0]}\``,
       )
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))

@@ -187,7 +187,7 @@ function refuseMistakenName(
   if (isOther)
     throw new UsageError(
       `there is an app named ${name}, but it has none of these objects`,
-      `for a second app choose another --name; \`--name ${name}\` replaces that one, and deletes its objects`,
+      `for a second app choose another --name; \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined
   if (owner !== undefined)

@@ -75,7 +75,7 @@ export function deletionLines(deleted: readonly AppObject[], others: readonly Ap
 }
 
 export const unknownDeletions = (name: string): string =>
-  `No server can tell which objects ${name} has now. Those that are no longer in it are deleted, with their volumes.`
+  `No server can tell which objects ${name} has now. Objects missing from the new manifest are deleted, with their volumes.`
 
 export const leftoverDeletions = (name: string): string =>
-  `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have. Those that this one lacks are deleted, with their volumes.`
+  `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have. Objects missing from the new manifest are deleted, with their volumes.`

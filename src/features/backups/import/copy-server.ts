@@ -22,7 +22,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     if (!['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) throw error
     throw new BackupError(
       `${server} cannot be copied: ${errorText(error)}`,
-      'if that is a link, mount the disk that it points to; else run this on a working server of the old cluster',
+      'if the path is a link, mount the disk that it points to; else run this on a working server of the old cluster',
     )
   }
   const entries = await readdir(copy, { recursive: true, withFileTypes: true })

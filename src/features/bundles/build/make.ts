@@ -121,7 +121,8 @@ function manifestOf(
   )
 }
 
-const AGAIN = 'fix that, then run the same command again: it continues with the files that it already has'
+const AGAIN =
+  'fix this error, then run the same command again: it continues with the files that it already has'
 
 interface BuildContext extends MakeBundleOptions {
   readonly work: string
@@ -176,7 +177,7 @@ async function download(
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `the configuration has no URL for ${part.name}, and no file with its checksum is in ${folders.join(' or ')}`,
-      `put it there as ${names[0]}, or name the folder with --from`,
+      `put the file in that folder as ${names[0]}, or name the folder with --from`,
     )
   }
   const abort = new AbortController()
@@ -211,7 +212,7 @@ function refuseExisting(path: string): void {
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} already exists`,
-    'move it away, or name another file with --output',
+    'move the existing file away, or name another file with --output',
   )
 }
 

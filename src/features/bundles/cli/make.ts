@@ -85,7 +85,7 @@ async function make(files: readonly string[], options: Options, context: Context
   if (options.k3s && config.settings.cluster.distribution !== 'k3s')
     throw new UsageError(
       `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
-      'leave it out, and name the release in distribution.download',
+      'omit --k3s, and name the release in distribution.download',
     )
   const cluster = options.k3s
     ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
@@ -175,7 +175,7 @@ function partsToBundle(
   if (twice !== undefined)
     throw new UsageError(
       `two files of the bundle would be called ${twice.name}`,
-      'rename one, or put it into another bundle',
+      'rename one of the files, or put it into another bundle',
     )
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
   throw new UsageError(

@@ -62,13 +62,13 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server`,
-      'make another machine a server first, with `muster node promote NAME`; or, to end the cluster, choose the reset in each machine’s boot menu',
+      'make another machine a server first, with `muster node promote NAME`; or, to erase the whole cluster, choose the reset in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
   const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
   if (volumes.length === 0 && hasKubernetes(status))
-    volumes.push('Kubernetes knows no volume that only this machine has.')
+    volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
   const effects = [...volumes, ...(await featureWarnings(client, [id]))]
   if (options.yes === true) for (const line of effects) context.remark(line)
   else {
@@ -112,7 +112,7 @@ function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
     ? new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, nearest(word, names, 'machines'))
     : new CliError(
         'MUSTER_E_REFUSED',
-        `${word} could be several machines`,
+        `${word} matches several machines`,
         'write the whole name, or more of the ID',
       )
 }

@@ -59,8 +59,8 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   const timeoutMs = Math.round(parseDuration(options.timeout))
   if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS)
     throw new UsageError(
-      `--timeout ${options.timeout} is not from 10s to 1h`,
-      'give the time that the battery lasts',
+      `--timeout ${options.timeout} is out of range: it must be from 10s to 1h`,
+      'give the time within which all machines must be off, such as the runtime of the UPS battery',
     )
   const { why } = reasonAndKeyOf(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)

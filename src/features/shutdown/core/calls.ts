@@ -55,7 +55,7 @@ export function answerToCall(
 ): Pick<ShutdownReport, 'stage' | 'stays'> {
   if (record?.phase === 'going') return { stage: record.stage, stays: null }
   const why = isFromServer
-    ? (record?.failure ?? 'the shutdown order has expired there')
-    : 'it does not know that server'
+    ? (record?.failure ?? 'the shutdown request had expired when it arrived')
+    : 'it does not know the requesting server'
   return { stage: null, stays: order === null ? null : why }
 }

@@ -129,7 +129,7 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
 }
 
 function whyNoApps(view: ShutdownView, leftMs: number): string | null {
-  if (!hasQuorum(view)) return 'the apps stop with their machines: too few servers are on'
+  if (!hasQuorum(view)) return 'the apps are not stopped in advance: too few servers are on'
   return leftMs <= 0 ? 'not all apps stopped in time: the rest stop with their machines' : null
 }
 

@@ -79,7 +79,10 @@ export async function copyOffSite(
         ({ at }) => at === record?.backup?.at,
       )
     )
-      throw new VolumeError(`${server.own.place()} no longer has it`, `run \`muster volume save ${claim}\``)
+      throw new VolumeError(
+        `${server.own.place()} no longer has the volume’s newest backup`,
+        `run \`muster volume save ${claim}\``,
+      )
     const to = await store.findOrCreate(key, claim, limited, from)
     const copy = (signal: AbortSignal) => tools.copySnapshots(from, to, [], { ...work, signal })
     if (store.kind === 'bucket') await copy(signal)
@@ -115,7 +118,7 @@ export async function sourceOf(
   // On a new disk the kubelet may have created an empty directory, which must not become the newest backup.
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
-      `${path} on ${machine} is not the directory that was saved before`,
+      `${path} on ${machine} is not the directory that was saved before, so muster does not back it up`,
       `${restore}; or, if it has the right data, \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
     )
   return source

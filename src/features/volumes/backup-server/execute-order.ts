@@ -215,8 +215,8 @@ export class OrderRun {
     while ((await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))) > 0) {
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
         throw new VolumeError(
-          'its pods do not end',
-          'see `kubectl get pods`; scale an app that names its machine down to 0 first',
+          'the pods that use the volume did not terminate in time',
+          'see `kubectl get pods`; if the app sets nodeName, scale it to 0 first',
         )
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }
@@ -314,7 +314,7 @@ export class OrderRun {
     await changeRecord(this.#server, this.#volume, (record) => {
       if (record.order?.id === this.#order.id && record.order.by === this.#order.by)
         return change(record, record.order)
-      this.#lost.abort(new Error('another server has taken the order over'))
+      this.#lost.abort(new Error('another server has taken over the job'))
       throw this.#lost.signal.reason
     })
   }
@@ -325,5 +325,8 @@ interface Source {
   readonly snapshot: string
 }
 
-const CANCELLED: Reason = { message: 'it was cancelled by an operator', hint: 'see `muster volume list`' }
+const CANCELLED: Reason = {
+  message: 'the job was cancelled by an operator',
+  hint: 'see `muster volume list`',
+}
 const INTERRUPTED: Reason = { message: 'it was interrupted', hint: 'run the command again' }

@@ -36,10 +36,13 @@ export async function placeOrder(
     const other = unsaved.find(({ name }) => name === claim)
     throw other === undefined
       ? new VolumeError(
-          `no claim ${claim} has a volume`,
+          `the claim ${claim} does not exist or has no volume`,
           'see `muster volume list`; if the claim was deleted, apply its app again first',
         )
-      : new VolumeError(`muster does not save ${claim}: ${other.why}`, 'use the tools of its storage')
+      : new VolumeError(
+          `muster does not save ${claim}: ${other.why}`,
+          'back up the volume with the tools of its storage provider',
+        )
   }
   const view = server.view()
   if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
@@ -54,7 +57,7 @@ export async function placeOrder(
   const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
   if (bare !== undefined && !awaitsRecovery(volume, view))
     throw new VolumeError(
-      `the pod ${bare.name} uses ${claim}, and nothing would start it again`,
+      `the pod ${bare.name} uses ${claim}, and has no controller that would recreate it`,
       'delete that pod first',
     )
   const apart = volumes.filter(
@@ -106,7 +109,10 @@ export async function placeOrder(
       record.outcome?.id !== outcome?.id &&
       !(replaced?.kind === 'save' && record.outcome?.id === replaced.id)
     )
-      throw new VolumeError(`${claim} has just changed`, 'try again')
+      throw new VolumeError(
+        `another job on ${claim} finished while this command was being prepared`,
+        'try again',
+      )
     return record.order ? { order, outcome: cancelled(record.order.id, `a ${kind} of ${claim}`) } : { order }
   })
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
@@ -117,7 +123,7 @@ export async function placeOrder(
 const cancelled = (id: string, by: string) => ({
   id,
   ok: false,
-  message: `it was cancelled by ${by}`,
+  message: `the job was cancelled by ${by}`,
   hint: 'see `muster volume list`',
 })
 
@@ -138,7 +144,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
       return { order: { ...order, by: '', isCancelled: true } }
     throw new VolumeError(
       `it is too late to cancel the ${order.kind} of ${volume.claim}: ${order.progress}`,
-      `wait for it; if ${order.to} is lost, run \`muster volume restore ${volume.claim}\``,
+      `wait for the job to finish; if ${order.to} is lost, run \`muster volume restore ${volume.claim}\``,
     )
   })
   wakeServers(server)
@@ -152,14 +158,14 @@ function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: 
     return
   throw new VolumeError(
     `a ${order.kind} of ${claim} is under way: ${order.progress}`,
-    `wait for it, or run \`muster volume cancel ${claim}\``,
+    `wait for the job to finish, or run \`muster volume cancel ${claim}\``,
   )
 }
 
 function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterView): void {
   const cannot = `cannot ${kind} ${volume.claim}`
   if (awaitsRecovery(volume, view))
-    throw new VolumeError(`${cannot}: its data is not back yet`, 'see `muster volume list`')
+    throw new VolumeError(`${cannot}: its data has not been restored yet`, 'see `muster volume list`')
   const away = absence(volume, view)
   if (away !== null) throw new VolumeError(`${cannot}: ${away.message}`, away.hint)
   if (kind === 'save' && volume.policy.method === null)
@@ -181,7 +187,8 @@ async function targetOf(
     .map(({ name }) => name)
   const stays = kind === 'restore' && isAlive(view, volume.machine)
   const target = to ?? (stays ? volume.machine : homeFor(volume, all, usable))
-  if (target === null) throw new VolumeError('no other machine takes pods now', 'see `kubectl get nodes`')
+  if (target === null)
+    throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
   if (kind === 'move' && target === volume.machine)
     throw new VolumeError(`${volume.claim} is on ${target} already`, 'see `muster volume list`')
   if (machineCalled(view, target) === null)
@@ -193,7 +200,7 @@ async function targetOf(
   )
   if (there !== undefined)
     throw new VolumeError(
-      `on ${target}, ${volume.path} is the volume of ${there.claim}`,
+      `the path ${volume.path} on ${target} is already used by the volume of ${there.claim}`,
       'choose another machine',
     )
   livingMachine(server, target)
@@ -229,7 +236,7 @@ async function backupFor(
   const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
     throw new VolumeError(
-      `muster cannot tell which backup is the right one: ${[...doubts, ...warnings].join('; ')}`,
+      `muster cannot tell which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
     )
   if (choose(found, true) !== backup) warnings.push('there is a newer live copy, which --live takes')

@@ -78,8 +78,8 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
   const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
   if (awaited !== undefined)
     throw new VolumeError(
-      `muster waits until ${awaited.name} is ready for pods`,
-      `\`muster volume restore ${claim}\` does not wait`,
+      `the automatic restore waits until ${awaited.name} is ready for pods`,
+      `to restore the volume now, run \`muster volume restore ${claim}\``,
     )
   await placeOrder(
     server,

@@ -47,7 +47,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
   }
   if (awaitsRecovery(volume, view)) {
     const { message, hint } = (record?.order ? null : record?.fault) ?? UNDER_WAY
-    warn(`volume.not-restored.${claim}`, `the data of ${claim} is not back yet: ${message}`, hint)
+    warn(`volume.not-restored.${claim}`, `the data of ${claim} has not been restored yet: ${message}`, hint)
     return found
   }
   const annotate = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
@@ -65,7 +65,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.late.${claim}`,
       `the backup of ${claim} is overdue${why === null ? '' : `: ${why.message}`}`,
-      why?.hint ?? `${save} makes one now, or says what prevents it`,
+      why?.hint ?? `${save} makes a backup now, or shows why it fails`,
     )
   } else if (fault !== null)
     warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
@@ -122,15 +122,15 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
 }
 
 const UNDER_WAY: Reason = {
-  message: 'muster is restoring it',
-  hint: '`muster volume list` shows how far it is',
+  message: 'muster is restoring the volume',
+  hint: '`muster volume list` shows the progress',
 }
 
 /** Explains why the volume's machine is unavailable, or returns null if the machine is alive. */
 export function absence({ machine, claim }: LocalVolume, view: ClusterView): Reason | null {
   if (isAlive(view, machine)) return null
   return {
-    message: `it is on ${machine}, which is ${machineCalled(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
+    message: `the volume is on ${machine}, which is ${machineCalled(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
     hint: `bring ${machine} back, or run \`muster volume restore ${claim}\``,
   }
 }

@@ -39,8 +39,8 @@ export async function execInContainer(
   for (const word of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', word)
   const failed = (why: string) =>
     new VolumeError(
-      `its dump command failed in ${target.name}: ${why}`,
-      `try the command of ${COMMAND} with \`kubectl exec\`, which shows its output`,
+      `the volume’s pre-backup dump command failed in ${target.name}: ${why}`,
+      `run the command from the annotation ${COMMAND} with \`kubectl exec\`, which shows its output`,
     )
   const options = { ...credentials, maxPayload: MESSAGE_BYTES_MAX, perMessageDeflate: false }
   const socket = new WebSocket(`${server}${podPath(target)}/exec?${query}`, 'v4.channel.k8s.io', options)
@@ -58,7 +58,7 @@ export async function execInContainer(
       if (end !== undefined)
         throw failed(/exit code:? \d+/.exec(end.message)?.[0] ?? 'it could not be started with sh')
     }
-    throw failed('the connection ended first')
+    throw failed('the connection closed before the command finished')
   } finally {
     // Terminating during the handshake emits another error.
     socket.on('error', () => undefined).terminate()

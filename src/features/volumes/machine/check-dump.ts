@@ -16,9 +16,9 @@ export async function whyNoDump(
   pace: Pace,
 ): Promise<string | null> {
   if (file === undefined && printedBytes > PRINTED_BYTES_MAX)
-    return 'its dump command seems to print the dump instead of writing it to a file'
+    return 'the dump command seems to print the dump instead of writing it to a file'
   const written = ['-type', 'f', '-size', '+0', '-newerct', `@${(startedAt - TIMESTAMP_MS) / 1_000}`]
   const target = join(volume, join('/', file ?? ''))
   const found = await runTool('find', [target, ...written, '-print', '-quit'], { ...pace, isLive: true })
-  return found === '' ? `its dump command wrote nothing to ${file?.slice(0, 500) ?? 'the volume'}` : null
+  return found === '' ? `the dump command wrote nothing to ${file?.slice(0, 500) ?? 'the volume'}` : null
 }

@@ -255,7 +255,7 @@ async function clear({ path, bytes, diskBytes = bytes }: Asks<'clear'>, signal: 
   await makeDirectoryDurably(beside(path))
   await requireNoMounts(
     path,
-    'muster cannot set it aside: unmount it, or copy the files back with `muster volume get`',
+    'muster cannot move a mount point aside for the restore: unmount it, or copy the files back with `muster volume get`',
   )
   await removeTree(beside(path, 'incoming'))
   if (!(await hasRoom(beside(path), needed, 'restore'))) await removeTree(beside(path, 'mirror'))
@@ -278,7 +278,10 @@ async function fetchBeside(
     // The snapshot is untrusted: a symlink in place of the volume would expose any host directory to the pod.
     const [top, ...more] = await readdir(part, { withFileTypes: true })
     if (!top?.isDirectory() || more.length > 0)
-      throw new VolumeError('that backup is not one directory', 'choose another with --at')
+      throw new VolumeError(
+        'cannot restore the backup: it must contain exactly one top-level directory',
+        'choose another backup with --at',
+      )
     await runTool('sync', ['--file-system', part], { signal: ended, isUrgent: true })
     await rename(part, beside(path, 'incoming', order))
     await syncDirectory(dirname(part))

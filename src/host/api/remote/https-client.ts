@@ -275,7 +275,7 @@ function unreachableError(
   if (isStranger) {
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
-      `${name} was not asked: ${texts.join('; ')}`,
+      `the request was not sent to ${name}: ${texts.join('; ')}`,
       'somebody may be intercepting the connection. Compare the ID with those of `muster node list --json` on a server; if it is right, run `muster context add` again',
     )
   }

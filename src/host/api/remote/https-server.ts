@@ -227,7 +227,7 @@ const TOO_MANY: AccessDenied = {
 }
 const NO_PLAN: AccessDenied = {
   code: 'MUSTER_E_API_NO_PLAN',
-  message: 'this machine is not in a cluster yet, and knows no keys',
+  message: 'this machine is not in a cluster yet, so it cannot verify operator keys',
   hint: 'try another machine, or wait; `muster status` there says what it is waiting for',
 }
 

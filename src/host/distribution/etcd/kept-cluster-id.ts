@@ -24,6 +24,6 @@ export async function keptClusterIdWarning(
     code: 'datastore.cluster-id-kept',
     severity: 'warning',
     message: `muster could not give the restored datastore a new cluster ID (${why}), so the former data of ${missing.join(', ')} could overwrite it`,
-    hint: 'this ends when all servers have joined again; then check that the cluster has the backup’s data, and if not, restore once more',
+    hint: 'this warning clears when all servers have joined again; then check that the cluster has the backup’s data, and if not, restore once more',
   }
 }

@@ -32,7 +32,7 @@ export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): Mes
 export const rangeTaken = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
   failure(
     'mesh.range-taken',
-    `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members with such an address, and has no mesh after a reboot`,
+    `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members in the overlapping range, and has no mesh after a reboot`,
     'give that network another range, for example in its router’s settings; the mesh range cannot change after the cluster is formed',
   )
 
@@ -97,7 +97,7 @@ export const nameTaken = (name: string, kind: string): MeshError =>
 export const socketTaken = (socket: string): MeshError =>
   failure(
     'mesh.name-taken',
-    `the WireGuard of another network namespace answers at ${socket}`,
+    `a WireGuard process in another network namespace already uses ${socket}`,
     'give each namespace its own /var/run/wireguard, or choose another interface name with --interface',
   )
 

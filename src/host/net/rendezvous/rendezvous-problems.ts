@@ -29,14 +29,14 @@ export function rendezvousProblems(
   if (met === 0 && found.length > 0) {
     const message = `${reached}, and know ${found.length} other machine${found.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
     const hint = statuses.some(({ relays }) => relays)
-      ? 'the others registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
+      ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
   // Unreached entries are not reported here, because they may be yesterday's entries of connected machines.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
-    'start the others with the same token and the same rendezvous servers; no clock may be off by more than a day'
+    'start the other machines with the same token and the same rendezvous servers; no clock may be off by more than a day'
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
 }
 

@@ -49,7 +49,7 @@ export async function askMember(
 const olderReleaseError = (name: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_OLDER',
-    `${name} runs an older muster, which cannot answer this`,
+    `${name} runs an older muster, which does not support this request`,
     `update muster on ${name}, or run the command there`,
   )
 
@@ -57,7 +57,7 @@ export const unreachableError = (name: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_SILENT',
     `${name} does not answer`,
-    `\`muster status\` shows whether it is alive; or run the command on ${name}`,
+    `\`muster status\` shows whether the machine is reachable; or run the command on ${name}`,
   )
 
 const interruptedError = (name: string): PeerCallError =>

@@ -96,7 +96,7 @@ export function nodeNamed(word: string, nodes: readonly NamedNode[]): NamedMembe
     'MUSTER_E_NO_NODE',
     node === undefined
       ? `no machine is called ${JSON.stringify(word)}`
-      : `${JSON.stringify(word)} could be ${found.map(({ id }) => id).join(' or ')}`,
+      : `${JSON.stringify(word)} is ambiguous: it could be ${found.map(({ id }) => id).join(' or ')}`,
     'see `muster node list` for names and IDs',
   )
 }

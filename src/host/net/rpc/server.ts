@@ -137,19 +137,19 @@ export function findHandler(
   if (handler && request) return { handler, request: { ...request } }
   throw new PeerCallError(
     'MUSTER_E_OLDER',
-    'its muster is older, and cannot answer this',
+    'the machine runs an older muster, which does not support this request',
     'update muster there, or run the command on that machine',
   )
 }
 
 const NOT_SERVER = new PeerCallError(
   'MUSTER_E_NOT_SERVER',
-  'only a server may ask for this',
+  'only a server may ask another machine for this information or action',
   'run the command on a server',
 )
 const BUSY = new PeerCallError(
   'MUSTER_E_BUSY',
-  'it is already answering too many requests',
+  'the machine is already answering too many requests',
   'try again in a minute, and follow fewer logs at a time',
 )
 
@@ -167,4 +167,8 @@ const ended = async (stream: Stream): Promise<void> => {
 const refusalOf = (error: unknown): Pick<PeerCallError, 'code' | 'message' | 'hint'> =>
   error instanceof PeerCallError
     ? error
-    : { code: 'MUSTER_E_INQUIRY', message: 'it failed to answer', hint: 'the log there says why' }
+    : {
+        code: 'MUSTER_E_INQUIRY',
+        message: 'the machine failed to handle the request',
+        hint: 'run `muster logs` on that machine to see the cause',
+      }

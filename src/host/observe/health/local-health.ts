@@ -111,11 +111,15 @@ export function localHealth({
 }
 
 async function withApi<T>(own: LocalControlPlane, read: (api: Requests) => Promise<T>): Promise<T> {
-  if (!runsControlPlane(own)) throw noKubernetes('it does not run the Kubernetes API')
+  if (!runsControlPlane(own)) throw noKubernetes('the machine does not run the Kubernetes API')
   return await withOwnApi(own, read).catch((error: unknown) => {
     throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
   })
 }
 
 const noKubernetes = (message: string): PeerCallError =>
-  new PeerCallError('MUSTER_E_NO_KUBERNETES', message.slice(0, 1_000), 'ask a server that is ready')
+  new PeerCallError(
+    'MUSTER_E_NO_KUBERNETES',
+    message.slice(0, 1_000),
+    'run the command on a server that `muster status` shows as ready',
+  )

@@ -66,7 +66,7 @@ const RELEASED = Date.UTC(2026, 0, 1)
 
 function clockProblems(root: string, now: number): HostProblem[] {
   const hint =
-    'certificates are not valid with such a clock: run `timedatectl set-ntp true`, and allow outgoing 123/udp'
+    'certificates cannot be validated while the clock is wrong: run `timedatectl set-ntp true`, and allow outgoing 123/udp'
   if (now < RELEASED) {
     const message = `the clock says ${new Date(now).toISOString()}, which is far in the past`
     return [{ code: 'clock.past', severity: 'error', message, hint }]

@@ -4,7 +4,7 @@ import { HintedError } from '../../../core/base/hinted-error.ts'
 export class EncryptionError extends HintedError<'MUSTER_E_ENCRYPTION'> {
   override readonly name = 'EncryptionError'
 
-  constructor(message: string, hint = 'docs/encryption.md says what to check') {
+  constructor(message: string, hint = 'see docs/encryption.md for troubleshooting') {
     super('MUSTER_E_ENCRYPTION', message, hint)
   }
 }

@@ -103,7 +103,7 @@ export class FlatcarTool implements SlotTool {
     const { partitions } = await this.#partitions()
     const tried = partitions.find(({ label }) => label === slot)
     if (tried === undefined || tried.tries > 0 || tried.successful) return null
-    return { reason: 'died', evidence: `${slot} has no tries left and was never successful` }
+    return { reason: 'died', evidence: `${slot} used up its boot attempts without a successful boot` }
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
@@ -137,7 +137,7 @@ export class FlatcarTool implements SlotTool {
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
       'Flatcar’s update operator reboots this machine as soon as an update is written, without waiting for its rollout step',
-      'remove it from the cluster: `muster status` on the leader shows the command',
+      'remove the update operator from the cluster: `muster status` on the leader shows the command',
     )
   }
 

@@ -69,7 +69,7 @@ export class K3osTool implements SlotTool {
     throw new SlotError(
       'MUSTER_E_SLOT_NOT_STAGED',
       `${next ?? 'nothing'} would boot next, not ${slot}`,
-      'something changed it after staging: stage the image again',
+      'another program changed the default boot entry after staging: stage the image again',
     )
   }
 

@@ -132,7 +132,7 @@ export class KairosAgentTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         `the cloud-config has \`upgrade: {${key}: true}\`: kairos-agent would take this machine down while the image is staged`,
-        'remove that from the files in /oem and /usr/local/cloud-config: muster reboots this machine during its rollout step',
+        'remove that setting from the files in /oem and /usr/local/cloud-config: muster reboots this machine during its rollout step',
       )
     }
   }

@@ -48,7 +48,7 @@ export class OstreeTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'ostree needs a commit or REMOTE:BRANCH[@COMMIT]',
-        'give one of them',
+        'pass the commit or branch as `muster upgrade ref:COMMIT`',
       )
     }
     const [remote, branch] = ref.split(':')
@@ -90,7 +90,7 @@ export class OstreeTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'the previous system is unknown',
-        'deploy a good commit yourself',
+        'deploy a working commit with `ostree admin deploy`',
       )
     }
     await this.#deploy(from)

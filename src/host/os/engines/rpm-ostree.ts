@@ -163,5 +163,5 @@ export const changed = (tool: string, slot: string, next: string | null): SlotEr
   new SlotError(
     'MUSTER_E_SLOT_NOT_STAGED',
     `${tool} would boot ${next ?? 'nothing'} next, not ${slot}`,
-    'something changed it after staging, perhaps the system’s own updates: switch those off, and stage the image again',
+    'another program changed the default boot entry after staging, perhaps the system’s own updates: switch those off, and stage the image again',
   )

@@ -79,7 +79,7 @@ export class SnapperTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'transactional-update needs dup, up, patch or an image',
-        'give one of them',
+        'for example, run `muster upgrade ref:dup`',
       )
     }
     const args = COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref]

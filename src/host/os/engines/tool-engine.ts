@@ -199,8 +199,8 @@ export class ToolEngine implements SlotEngine {
     if (ready?.digest !== digest || !isThere(facts, ready)) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
-        `no image with digest ${digest} is staged here`,
-        'stage it first; if you did, the system has dropped it since: look at its own status',
+        `no image with digest ${digest} is staged on this machine`,
+        'stage the image again by repeating the upgrade; the OS update tool may have discarded it',
       )
     }
     const { slot, own } = ready

@@ -12,8 +12,8 @@ export function refuseOnTrial(trial: Trial): void {
   if (trial?.isBooted !== true) return
   throw new SlotError(
     'MUSTER_E_SLOT_TRIAL',
-    `the running system is itself on trial (attempt ${trial.attempt}): its fallback must not be overwritten`,
-    'wait until it is confirmed or rolled back',
+    `the running system is still in the trial boot of an upgrade (attempt ${trial.attempt}), so its fallback slot must not be overwritten`,
+    'wait until that upgrade is confirmed or rolled back',
   )
 }
 
@@ -26,8 +26,8 @@ export function toConfirm<A, E>(
   if (armed !== null && trial?.attempt === attempt && trial.isBooted) return armed
   throw new SlotError(
     'MUSTER_E_SLOT_NOT_BOOTED',
-    `attempt ${attempt} is not running here: there is nothing to confirm`,
-    'the status says what was booted, and why',
+    `cannot confirm OS upgrade attempt ${attempt}: this machine is not running the image of that upgrade`,
+    '`muster rollout status` shows the state of the upgrade on each machine',
   )
 }
 
@@ -41,7 +41,7 @@ export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt:
   if (last?.attempt === attempt) return last
   throw new SlotError(
     'MUSTER_E_SLOT_NOT_BOOTED',
-    `attempt ${attempt} is not the last one here: there is nothing to roll back`,
-    'the status says what was booted, and why',
+    `cannot roll back OS upgrade attempt ${attempt}: it is not the most recent upgrade of this machine`,
+    '`muster rollout status` shows the state of the upgrade on each machine',
   )
 }

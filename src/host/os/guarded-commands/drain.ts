@@ -77,7 +77,7 @@ export function startGuardedCommandDrain({
         (error: unknown) => {
           own.answer = no(
             errorText(error),
-            error instanceof DrainError ? error.hint : 'run it again, or without --drain',
+            error instanceof DrainError ? error.hint : 'run the command again, or omit --drain',
           )
         },
       )

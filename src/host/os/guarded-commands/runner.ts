@@ -74,7 +74,10 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     over: AbortSignal,
   ): Promise<string | null> => {
     if (options.takesSignedOnly) {
-      options.onVerdict(attempt, 'os.keys is set on this machine, so it refuses such commands')
+      options.onVerdict(
+        attempt,
+        'os.keys is set on this machine, so it refuses commands from `muster run --all`',
+      )
       return null
     }
     rmSync(directory, { recursive: true, force: true })
@@ -82,7 +85,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     if (drains) await options.drain(over)
     else if (reboots) await options.beforeReboot?.(over)
     const gated = await startGated(attempt, words)
-    if (gated === null) throw new Error('the shell that should run it exited at once')
+    if (gated === null) throw new Error('the shell that should run the command exited at once')
     while (!over.aborted) {
       const { ok } = await options.begin({ attempt, process: gated.process, reboots })
       if (ok) {

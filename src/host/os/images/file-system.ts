@@ -60,7 +60,7 @@ export async function checkRoom(directory: string, needed: number): Promise<void
   throw new SlotError(
     'MUSTER_E_SLOT_SPACE',
     `${directory} has ${inMebibytes(free)} free, the image needs ${inMebibytes(needed)}`,
-    'make room there; the slots are unchanged',
+    'free some space on that file system; the slots are unchanged',
   )
 }
 

@@ -34,7 +34,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
   }
   const found = kernelArchitecture(await headOf(path, kernel))
   if (found !== arch) {
-    const hint = 'build it for this machine’s architecture; the slots are unchanged'
+    const hint = 'build the image for this machine’s architecture; the slots are unchanged'
     throw found === null
       ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL} of the image is not a Linux kernel`, hint)
       : new SlotError(

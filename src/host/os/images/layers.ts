@@ -70,7 +70,7 @@ export async function planLayer(
   }
   for await (const entry of entries) {
     if (entry.path.startsWith('/') || entry.path.split('/').some((part) => part === '..')) {
-      throw new Error(`an entry leads outside: ${entry.path}`)
+      throw new Error(`an entry leads outside the image’s root directory: ${entry.path}`)
     }
     const path = placeOf(entry.path)
     const name = posix.basename(path)
@@ -229,7 +229,7 @@ async function untar(
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `${tree} has too little room for the image’s files`,
-      'make room there; the slots are unchanged',
+      'free some space on that file system; the slots are unchanged',
     )
   }
   throw new Error(result.why.slice(0, 500))

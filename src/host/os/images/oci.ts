@@ -84,7 +84,7 @@ export function chooseManifest(
   throw new SlotError(
     'MUSTER_E_SLOT_ARCHITECTURE',
     `${what} has no image for linux/${architecture}, only for ${offered.join(', ') || 'unnamed platforms'}`,
-    'build it for this machine too, or name another image; the slots are unchanged',
+    'build the image for this architecture too, or name another image; the slots are unchanged',
   )
 }
 

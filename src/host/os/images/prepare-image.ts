@@ -76,7 +76,7 @@ function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { ke
   if (source.kind === 'directory') {
     throw refuse(
       'os.keys requires a signature, and a directory cannot be signed',
-      'make an image from it, and sign that',
+      'make an image from the directory, and sign the image',
     )
   }
   if (signature === null) {
@@ -238,7 +238,7 @@ async function rootOf(
   if (document.kind === 'manifest') return document.manifest
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `${blobs.name} is an index of indexes`,
+    `${blobs.name} is a nested image index, which muster does not support`,
     'name one of the images in it by its digest; the slots are unchanged',
   )
 }

@@ -43,7 +43,7 @@ const noUki = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${path} is not a unified kernel image (UKI) that contains a root file system`,
-    'build it with AuroraBoot',
+    'build the image with AuroraBoot',
   )
 
 async function sectionOf(

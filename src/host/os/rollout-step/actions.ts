@@ -184,7 +184,7 @@ export class RolloutStepActions {
 
   async #prepareRollback(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
     const { reversible } = status
-    if (reversible === null) return await this.#refuse(attempt, 'has nothing to go back to')
+    if (reversible === null) return await this.#refuse(attempt, 'has no previous OS image to roll back to')
     // If the image broke the other machines too, no replacement pod gets ready, and disruption budgets block the drain.
     if (!(await this.#drain(attempt, ordered, this.#options.isBroken?.()))) return
     if (!this.#options.engine.declares.rollbackReboots) {
@@ -201,7 +201,7 @@ export class RolloutStepActions {
       return true
     } catch (error) {
       if (!(error instanceof SlotError) || error.code === 'MUSTER_E_SLOT_LATER') throw error
-      await this.#refuse(attempt, `cannot go back: ${error.message}`)
+      await this.#refuse(attempt, `cannot roll back: ${error.message}`)
       return false
     }
   }
@@ -299,13 +299,15 @@ export class RolloutStepActions {
   #offTrial(): OffTrial {
     const { turn } = this.#record
     if (isOnTrial(turn))
-      throw new RangeError(`attempt ${turn.attempt} is on trial: no other rollout step can begin`)
+      throw new RangeError(
+        `OS upgrade attempt ${turn.attempt} is still in its trial boot: no other rollout step can begin`,
+      )
     return turn
   }
 }
 
-const SAME_AGAIN = 'rebooted to go back, but booted the same system again'
-const NOT_BOOTED = 'was told to reboot into the image, but booted what it ran before'
+const SAME_AGAIN = 'rebooted to roll back, but booted the same system again'
+const NOT_BOOTED = 'was told to reboot into the image, but booted its previous system'
 
 const hasFailed = (turn: RolloutStepState, attempt: number): boolean =>
   (turn.kind === 'refused' || turn.kind === 'fallen') && turn.attempt === attempt

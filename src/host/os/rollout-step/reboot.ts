@@ -47,7 +47,7 @@ export class RebootRequest {
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
       'this machine was told to reboot, but is still running',
-      'its journal says which service does not stop',
+      'run `journalctl -b` on the machine to see which service blocks the shutdown',
     )
   }
 }

@@ -161,7 +161,7 @@ async function checkUki(path: string, shell: Shell): Promise<SlotError | null> {
 const imageError = (finding: Finding, detail: string, tool: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `muster could not check the image after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
+    `muster would be unable to check the image after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
     'this machine keeps running its current system',
   )
 

@@ -139,7 +139,7 @@ async function offerShared(
 const needsRegistry = (kind: SlotKind): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    `the tool of this system (${kind}) gets containers only from a registry, not from a file`,
+    `this machine’s OS update tool (${kind}) gets containers only from a registry, not from a file`,
     'set up a registry at the site, and name it in the tool’s own settings',
   )
 
@@ -160,7 +160,7 @@ export function validateUpload(
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       'os.keys requires a signature of the file system that machines boot, and this is a container image',
-      'make that with `muster image make` and `muster image extract`, sign it, and send it instead',
+      'create the file system image with `muster image make` and `muster image extract`, sign it, and send it instead',
     )
   if (!isSigned)
     throw new SlotError(
@@ -180,8 +180,8 @@ async function offerNative(
   if (architectures.length > 0) {
     throw new SlotError(
       'MUSTER_E_SLOT_ARCHITECTURE',
-      `${source} is for all architectures: each machine’s own tool gets the right image`,
-      'leave the architectures out',
+      `${source} is for all architectures: each machine’s OS update tool gets the right image`,
+      'omit --arch and any ARCH= prefix',
     )
   }
   const pinned = (await pin?.(ref)) ?? ref
@@ -213,7 +213,7 @@ async function offerReference(
     throw new SlotError(
       'MUSTER_E_SLOT_ARCHITECTURE',
       `${nameOf(reference)} has no image for ${missing ?? 'any machine'}, only for ${offered || 'none'}`,
-      'build it for this architecture too',
+      'build the image for this architecture too',
     )
   }
   if (options.keys.length > 0) checkSigned(nameOf(reference), chosen, signature, options.keys)
@@ -245,7 +245,7 @@ function checkSigned(
     'MUSTER_E_SLOT_SIGNATURE',
     signature === null
       ? `${name} is not signed, and os.keys requires a signature`
-      : `a signature is only for one image, and ${name} has ${chosen.length}`,
+      : `a signature covers only one image, and ${name} has ${chosen.length}`,
     `for ${architecture}: \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then give --arch ${architecture} --signature os.digest.minisig`,
   )
 }
@@ -273,7 +273,7 @@ async function unsigned({ source, architectures }: OfferRequest, options: OfferO
   return new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `os.keys requires a signature: muster made an image from ${source} for you to sign, ${path} on this machine`,
-    `run \`minisign -S -m FILE\` where the key is, then here \`muster upgrade file:${path} --signature FILE.minisig\``,
+    `run \`minisign -S -m FILE\` on the computer that has the signing key, then on this machine run \`muster upgrade file:${path} --signature FILE.minisig\``,
   )
 }
 

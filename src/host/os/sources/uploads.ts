@@ -110,10 +110,11 @@ export class Uploads {
         // A daemon restart loses the block comparison. Reporting no progress makes the client compare again.
         if (compared?.offset !== offset) return part.bytes
         if (!compared.piece.fill(piece) || !compared.piece.isWhole)
-          throw refused('these are not the blocks that the machine lacks')
+          throw refused('the uploaded blocks are not the blocks that the machine requested')
         return await this.#append(upload, part, compared.piece)
       }
-      if (offset + piece.length > upload.size) throw refused('the file is longer than the command said')
+      if (offset + piece.length > upload.size)
+        throw refused('the uploaded file is longer than its declared size')
       return await this.#append(upload, part, new PieceWithGaps(piece, []))
     })
   }
@@ -173,7 +174,7 @@ export class Uploads {
 
   #expected(sha256: string): Upload {
     const upload = this.#uploads.find((each) => each.sha256 === sha256)
-    if (upload === undefined) throw refused('this machine does not expect that file, or not any more')
+    if (upload === undefined) throw refused('this machine has no upload in progress for that file')
     return upload
   }
 

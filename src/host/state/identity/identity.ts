@@ -81,7 +81,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
     throw new StoreError(
       'MUSTER_E_STATE_NEWER',
       `${path} has version ${opened.version}; this muster only knows versions up to ${VERSION}, and leaves the file as it is`,
-      'start the newer muster that wrote it',
+      'start the newer muster that wrote the file',
     )
   }
   if (opened.kind === 'damaged') throw damagedIdentity(path, opened.what)

@@ -125,7 +125,7 @@ describe.each([
     for (const each of [agent, server])
       expect(await server.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
     expect(await agent.prepareReset(server, MARK, signal)).toMatchObject({
-      message: 'server: only a server may ask for this',
+      message: 'server: only a server may ask another machine for this information or action',
     })
     expect(heard).toEqual([
       { order: ORDER, from: server.id },
@@ -144,7 +144,7 @@ describe.each([
     })
     fault = new Error('EIO')
     expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
-      hint: 'the log there says why',
+      hint: 'run `muster logs` on that machine to see the cause',
     })
   })
 })

@@ -163,7 +163,7 @@ describe('a peer call', () => {
       const some = await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
       refusals.push(...some.flatMap((each) => (each.status === 'rejected' ? [String(each.reason)] : [])))
     }
-    expect(refusals[0]).toContain('rack-2: it is already answering too many requests')
+    expect(refusals[0]).toContain('rack-2: the machine is already answering too many requests')
     await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
     expect(logged.filter((line) => line === 'inquiry.refused')).toHaveLength(1)
     expect(await answered(three, 'rack-2')).toEqual(['two'])
@@ -174,7 +174,9 @@ describe('a peer call', () => {
     await machine(words())
     await answered(one, 'rack-2', call('told'))
     expect(logged).toEqual([])
-    await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow('it failed to answer')
+    await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow(
+      'the machine failed to handle the request',
+    )
     expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
   })
 

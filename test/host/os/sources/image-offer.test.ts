@@ -203,7 +203,7 @@ describe('a container image in a registry', () => {
       { signature: SIGNER.sign('any') },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
-      /a signature is only for one image/,
+      /a signature covers only one image/,
     ],
     [
       'that a tool gets, under a signature over another digest',

@@ -88,9 +88,9 @@ describe('a file that a person sends', () => {
 
   it('must be announced, and no longer than announced, and its pieces are bounded', async () => {
     const file = newFile()
-    await expect(file.add(0)).rejects.toThrow('does not expect that file')
+    await expect(file.add(0)).rejects.toThrow('has no upload in progress for that file')
     await file.begin()
-    await expect(file.add(0, randomBytes(101))).rejects.toThrow('longer than the command said')
+    await expect(file.add(0, randomBytes(101))).rejects.toThrow('longer than its declared size')
     await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be decompressed')
   })
 

@@ -168,7 +168,7 @@ function podsRemainError(
   const why =
     left.flatMap((pod) => refusals.get(pod.metadata.uid) ?? [])[0] ?? 'they need more time to terminate'
   return new PodsRemainError(
-    `${names.join(', ')}${more} did not leave within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
+    `${names.join(', ')}${more} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
     'run replicas on other machines, correct their PodDisruptionBudget, or give them more time with os.drain_timeout',
   )
 }

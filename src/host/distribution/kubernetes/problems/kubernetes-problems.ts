@@ -204,7 +204,7 @@ export const hookFailed = (
 export const noTarget = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-server`,
-    'the plan names no server to connect to yet',
+    'this machine cannot join Kubernetes yet: no server is available to connect to',
     'wait until the first server is ready: see `muster status`',
   )
 
@@ -212,14 +212,14 @@ export const noAgentSecret = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-agent-secret`,
     'this machine does not have the agent token yet',
-    'servers give it to every member: this machine must reach at least one of them',
+    'servers send the token to every member: this machine must reach at least one of them',
   )
 
 export const noAuthority = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-authority`,
     'this machine does not have the cluster’s CA certificate yet, and cannot verify any server without it',
-    'another member provides it: check with `muster status` whether this machine reaches the others',
+    'another member provides the certificate: check with `muster status` whether this machine reaches the others',
   )
 
 export const joinTokensFailed = (kind: KubernetesKind, output: string): DatastoreError =>
@@ -258,21 +258,21 @@ export const wrongCa = (order: KubernetesOrder, found: string, wanted: string): 
   failure(
     `${order.kind}.ca-mismatch`,
     `${order.kind} on this machine has the certificate authority (CA) ${found.slice(0, 16)}…, but the plan records ${wanted.slice(0, 16)}…`,
-    `its data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers are right, ${howToRejoin(order) ?? RESTORE_HINT}`,
+    `its data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers have the correct data, ${howToRejoin(order) ?? RESTORE_HINT}`,
   )
 
 export const tokenMismatch = (kind: KubernetesKind, cluster: ServerAndPeers): HostProblem =>
   failure(
     `${kind}.token-mismatch`,
     'the datastore was created with a different server token',
-    `its data belongs to another cluster or epoch; if nobody needs it here, ${howToRejoin(cluster) ?? RESTORE_HINT}. muster moves that data aside`,
+    `its data belongs to another cluster or token; if nobody needs it here, ${howToRejoin(cluster) ?? RESTORE_HINT}. muster moves that data aside`,
   ).problem
 
 export const tokenRefused = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.token-refused`,
     `the servers refuse the token of this node: ${output}`,
-    'during a token rotation, this ends by itself once all servers have the new token: see `muster rollout status`',
+    'during a token rotation, this error clears once all servers have the new token: see `muster rollout status`',
   ).problem
 
 export const tokenNotRotated = (kind: KubernetesKind, output: string): DatastoreError =>
@@ -293,7 +293,7 @@ export const formerTokenHere = (): DatastoreError =>
   failure(
     'k3s.former-token',
     'k3s on this machine does not have the newest token yet, and a backup made now could not be restored',
-    'save the backup on a server that has it, or wait until `muster rollout status` shows that all servers have it',
+    'save the backup on a server that has the newest token, or wait until `muster rollout status` shows that all servers have it',
   )
 
 export const nodePassword = (kind: KubernetesKind, name: string): HostProblem =>
@@ -410,13 +410,13 @@ export const portTaken = (kind: KubernetesKind, address: string, port: number): 
   failure(
     `${kind}.port-taken`,
     `TCP port ${port} on ${address} is taken by another program`,
-    `\`ss -tlnp sport = :${port}\` names it; if it belongs to another ${kind} or Kubernetes, remove that first`,
+    `\`ss -tlnp sport = :${port}\` shows the program; if it belongs to another ${kind} or Kubernetes, remove that first`,
   )
 
 export const addressMissing = (kind: KubernetesKind, address: string): DatastoreError =>
   failure(
     `${kind}.interface-missing`,
-    `this machine does not have the address ${address}, under which the cluster knows it`,
+    `this machine does not have the address ${address}, which is its registered address in the cluster`,
     'the address appears when the mesh interface is up; without the mesh (vpn.mode none), a server’s address must not change',
   )
 
@@ -452,7 +452,7 @@ export const notServingYet = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.not-serving-yet`,
     `${kind} has no administrator’s credentials on this machine yet`,
-    'run this on a server that `muster status` shows as ready, or here again once this one is ready',
+    'run this on a server that `muster status` shows as ready, or retry once this server is ready',
   )
 
 export const noSuchAddress = (kind: KubernetesKind, address: string, hint: string): DatastoreError =>

@@ -16,7 +16,7 @@ export const seekingProgram = (): DatastoreError =>
   inProgress('this machine needs k3s, and is asking the other machines which version they have')
 
 export const downloading = (version: string): DatastoreError =>
-  inProgress(`this machine downloads k3s ${version}`)
+  inProgress(`this machine is downloading k3s ${version}`)
 
 export const onlyAgentHas = (name: string, version: string): DatastoreError =>
   failure(

@@ -9,7 +9,7 @@ export const resetFailed = (kind: KubernetesKind, output: string): DatastoreErro
   failure(
     `${kind}.reset-failed`,
     `${RESETS[kind]} failed: ${output.trim().slice(-300) || 'no output'}`,
-    'muster keeps trying; it has kept the old data: see `datastore.moved-aside`',
+    'muster keeps trying; it has kept the old data: see the problem `datastore.moved-aside` in `muster status`',
   )
 
 export const noTokenInBackup = (kind: KubernetesKind): DatastoreError =>

@@ -72,5 +72,5 @@ export const FORMER_TOKEN: HostProblem = {
   code: 'token.former',
   severity: 'info',
   message: 'the network’s token was rotated, but this machine’s configuration still has the old one',
-  hint: '`muster token pin` prints the new one: write it into the configuration, or the machine cannot join again after a reset; keep the old one as long as you have backups from its time',
+  hint: '`muster token pin` prints the new token: write it into the configuration, or the machine cannot join again after a reset; keep the old token as long as you have backups that were encrypted with it',
 }

@@ -188,8 +188,8 @@ export class KairosEngine implements SlotEngine {
     if (swapped === null && !(await this.#isStaged(record, digest))) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
-        `no verified image with digest ${digest} is staged here`,
-        'stage it first; if you did, the disk has lost or changed it: look at `dmesg`',
+        `no verified image with digest ${digest} is staged on this machine`,
+        'stage the image again by repeating the upgrade, and check `dmesg` for disk errors',
       )
     }
     const layout = this.#layout
@@ -233,8 +233,8 @@ export class KairosEngine implements SlotEngine {
     if (uuids.passive === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
-        'the passive slot is empty: there is nothing to go back to',
-        'give it a good image with `muster upgrade`',
+        'the passive slot is empty: there is no previous OS image to roll back to',
+        'install a working image with `muster upgrade`',
       )
     }
     const { bootId } = booted
@@ -303,7 +303,7 @@ export class KairosEngine implements SlotEngine {
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
         'the next boot is a trial of a new image, or uses a one-time boot entry',
-        'run `reboot` first: if that does not start, the machine falls back by itself',
+        'run `reboot` first: if that boot fails, the machine falls back by itself',
       )
     const slot = next === 'passive' ? next : 'active'
     await this.#disk.writable(async () => {
@@ -381,7 +381,7 @@ export class KairosEngine implements SlotEngine {
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `${on} has ${mebibytes(free)} MiB free, the image needs ${mebibytes(needed)}`,
-      'make room there, or use a smaller image; the slots are unchanged',
+      'free some space on that partition, or use a smaller image; the slots are unchanged',
     )
   }
 
@@ -457,8 +457,8 @@ function fileOf(target: StageTarget): PreparedImage {
   if (path !== null && size !== null) return { ...target, path, size }
   throw new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    'these slots take an image in a file, not a reference',
-    'give the image itself: muster makes a file from it',
+    'this machine’s A/B slots need an image file, not a reference',
+    'pass an image file, URL or container image to `muster upgrade` instead of ref:',
   )
 }
 

@@ -56,7 +56,7 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `the image has no ${BOOT_ARGS}, and this machine’s GRUB reads the kernel’s command line from there`,
-    'build it from a Kairos image (kairos-init writes that file); the slots are unchanged',
+    'build the image from a Kairos image (kairos-init writes that file); the slots are unchanged',
   )
 }
 

@@ -112,7 +112,7 @@ async function digestOfSame(from: string, to: string): Promise<string> {
 const verificationError = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IO',
-    `${path} does not contain what was written`,
+    `verification failed: ${path} does not contain what was written`,
     'the disk is failing: look at `dmesg`; the slots are unchanged',
   )
 

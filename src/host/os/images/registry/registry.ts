@@ -207,7 +207,9 @@ function diskError(path: string, error: unknown): SlotError {
   return new SlotError(
     isFull ? 'MUSTER_E_SLOT_SPACE' : 'MUSTER_E_SLOT_IO',
     `${path} cannot be written: ${errorText(error)}`,
-    isFull ? 'make room there; muster keeps what it has fetched' : 'look at `dmesg` for errors of that disk',
+    isFull
+      ? 'free some space on that file system; muster keeps what it has fetched'
+      : 'look at `dmesg` for errors of that disk',
     { cause: error },
   )
 }

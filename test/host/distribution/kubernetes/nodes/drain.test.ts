@@ -151,7 +151,7 @@ describe('a Node that is emptied', () => {
     for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
     const emptied = drainer({ timeoutMs: 5 }).drain(signal)
     await expect(emptied).rejects.toThrow(DrainError)
-    await expect(emptied).rejects.toThrow(/default\/d and 1 more did not leave .*violate the budget/)
+    await expect(emptied).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
   })
 
   test('is only cordoned where pods are not to be asked', async () => {
