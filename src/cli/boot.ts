@@ -66,7 +66,7 @@ async function up({ print }: Context): Promise<void> {
   // Reboot only if the retry was recorded. Otherwise the machine would be stuck in a reboot loop.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
-    .catch(warn('the boot loader could not be told that this machine came up'))
+    .catch(warn('cannot mark this boot as successful in the boot loader'))
   if (isAgain === true) {
     print('rebooting, to try the system once more')
     if ((await runProgram('systemctl', ['reboot'])).ok) return

@@ -92,7 +92,7 @@ async function upgrade(
   if (context.cluster() !== null)
     throw new UsageError(
       `${first} is a file on this computer, and the machines of ${context.cluster()} cannot get it from here`,
-      `copy it to a server, and run the command there`,
+      `copy the file to a server, and run the command there`,
     )
   const programs = await Promise.all(words.map((word) => inspectedBinary(kind, word)))
   const version = programs.map((program) => program.version).find((found) => found !== null)
@@ -109,8 +109,8 @@ async function upgrade(
   const missing = artefacts.find(({ arch }) => programs.every((program) => program.arch !== arch))
   if (missing !== undefined)
     throw new UsageError(
-      `the cluster has machines with ${missing.arch}, and none of these files runs there`,
-      `add one: \`muster ${kind} upgrade ./${kind} ./${kind}-${missing.arch}\``,
+      `the cluster has machines with ${missing.arch}, and none of these files is built for that architecture`,
+      `add a binary for that architecture: \`muster ${kind} upgrade ./${kind} ./${kind}-${missing.arch}\``,
     )
   const download = Object.fromEntries(programs.map(({ arch, sha256 }) => [arch, { checksum: sha256 }]))
   const { settings: wanted } = applyEdits(settings, [

@@ -75,7 +75,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   }
   if (proposal === null) {
     const { message, hint } = refused ?? {
-      message: 'this machine cannot start a new cluster generation',
+      message: 'this machine cannot recover the cluster',
       hint: '`muster status` shows the state of the cluster',
     }
     throw new CliError('MUSTER_E_REFUSED', message, hint)
@@ -105,7 +105,7 @@ function dataText({ datastore }: SurveyNode): string {
 }
 
 const KINDS: Readonly<Record<GenerationProposal['kind'], string>> = {
-  new: 'A new cluster generation can begin',
+  new: 'The cluster can be recovered as a new cluster generation',
   confirm: 'Another server began a new cluster generation, and is waiting for this one to confirm it',
   follow: 'The others began a new cluster generation without this machine, which can follow them',
 }
@@ -124,5 +124,5 @@ function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: Gen
 
 const questionOf = ({ kind, dropped }: GenerationProposal): string =>
   kind === 'follow'
-    ? 'This machine will join the new cluster generation, and lose any changes that exist only in its old generation.'
+    ? 'This machine will join the recovered cluster, and lose any changes that the recovered cluster does not have.'
     : `This cannot be undone.${dropped.length > 0 ? ` Make sure that ${dropped.join(', ')} will not come back by themselves.` : ''}`

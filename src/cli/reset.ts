@@ -149,7 +149,7 @@ async function resetByDaemon(
 async function resetOffline(paths: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {
   const directory = paths.stateDirectory
   if (!yes) {
-    const question = `This machine becomes a new one: everything in ${directory} is moved aside. Nothing is deleted.`
+    const question = `This machine becomes a new node: everything in ${directory} is moved aside. Nothing is deleted.`
     await confirm(hasRunKubernetes(directory) ? `${question}\n${VOLUMES_UNKNOWN}` : question, io)
   }
   const ended: string[] = []
@@ -157,7 +157,7 @@ async function resetOffline(paths: DaemonPaths, { yes }: Options, { io }: Contex
   const { aside, moved } = await resetDirectory(directory, io.now(), end).catch((error: unknown) => {
     throw isInUse(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
   })
-  if (aside === null) return `${directory} is empty: this machine is already a new one`
+  if (aside === null) return `${directory} is empty: there is no state to reset`
   const first = ended.length === 0 ? '' : `stopped ${ended.join(' and ')}; `
   return `${first}moved to ${aside}, nothing was deleted: ${moved.join(', ')}; \`systemctl start muster\` or \`muster up\` starts it as a new node`
 }
@@ -166,7 +166,7 @@ async function resetOffline(paths: DaemonPaths, { yes }: Options, { io }: Contex
 const hasRunKubernetes = (directory: string): boolean =>
   ['k3s', 'k0s'].some((kind) => existsSync(join(directory, kind)))
 
-const IN_USE_HINT = 'stop its daemon first, or reset it through the daemon: give --socket instead of --state'
+const IN_USE_HINT = 'stop the daemon first, or let the daemon do the reset: give --socket instead of --state'
 
 const isInUse = (error: unknown): error is StoreError =>
   error instanceof StoreError && error.code === 'MUSTER_E_STATE_IN_USE'

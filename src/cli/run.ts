@@ -114,12 +114,15 @@ async function runAll(words: string[], options: Options, context: Context): Prom
   if (parsed.success) {
     await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows what it printed.`)
+    if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows the command’s output.`)
     return
   }
   const [issue] = parsed.error.issues
   if (issue?.path[0] === 'timeoutMs')
-    throw new UsageError(`--timeout ${options.timeout} is out of range`, 'give each machine 1m to 24h')
+    throw new UsageError(
+      `--timeout ${options.timeout} is out of range`,
+      'with --all, the timeout for each machine must be from 1m to 24h',
+    )
   throw new UsageError(
     issue?.message ?? 'this is not a valid command',
     'put a long command into a script on the machines',
@@ -294,7 +297,7 @@ function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
   return new CliError(
     'MUSTER_E_NOT_RUN',
     `the command did not start within ${durationText(timeoutMs)}${lastReason === '' ? '' : `: ${lastReason}`}`,
-    'allow more time with --timeout; `muster lock list` and `muster status` show what it waited for',
+    'allow more time with --timeout; `muster lock list` and `muster status` show what blocked the command',
   )
 }
 

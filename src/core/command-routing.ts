@@ -89,9 +89,12 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   const { operator } = given
   const certified = certifiedOf(state)
   if (certified === null)
-    return no('this node is not in a cluster yet', '`muster status` shows what it is waiting for')
+    return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
-    return no('too many commands are waiting for an answer', 'wait for some of the answers, then try again')
+    return no(
+      'too many commands are waiting for an answer',
+      'wait for earlier commands to finish, then try again',
+    )
   // A blocked node still forwards signed commands, except from the recovery system, which cannot send them.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
     return no(state.blocked.message, state.blocked.hint)
@@ -114,7 +117,7 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   const tooNew = levelError(state, certified.plan, command)
   if (tooNew !== null) return tooNew
   if (commands.waiting.has(ordered.id))
-    return no('the same command is already under way', 'wait for its answer')
+    return no('the same command is already under way', 'wait for that command to finish')
   const until = after(step, COMMAND_WAIT_MS)
   commands.waiting.set(ordered.id, { request: given.request, ordered, until, askAt: step.now, asked: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
@@ -214,7 +217,7 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
   const { ordered } = message
   if (plan === null || message.era !== plan.era || !isLeader(state)) return
   if (ordered.operator === null && (ordered.origin !== from || !isServer(plan, from))) {
-    refuse(step, from, 'command', 'neither a server nor an operator gave it')
+    refuse(step, from, 'command', 'the command was neither run on a server nor signed by an operator')
     return
   }
   execute(step, from, ordered)
@@ -285,7 +288,9 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
   if ('dryRun' in ordered.command && ordered.command.dryRun === true) {
     const { command } = ordered
     const outlook =
-      command.verb === 'upgrade' ? osOutlook(step, plan, command.policy) : 'the cluster would accept it'
+      command.verb === 'upgrade'
+        ? osOutlook(step, plan, command.policy)
+        : 'the cluster would accept the command'
     answer(step, to, ordered.id, yes(outlook))
     return
   }
@@ -299,7 +304,10 @@ function refusalNow(step: Step, plan: Plan, what: CommandCause, index: number): 
   const { state, crypto } = step
   const result = change(crypto, plan, { what, by: state.id, term: state.durable.voting.term, index, at: 0 })
   if (result === null)
-    return no('the command does not fit the current plan', 'check `muster status`, then repeat the command')
+    return no(
+      'the command cannot be applied in the cluster’s current state',
+      'check `muster status`, then repeat the command',
+    )
   return isRefusal(result) ? no(result.refused, result.hint, result.later) : null
 }
 
@@ -321,7 +329,12 @@ function answerProposals(step: Step): void {
         step,
         to,
         id,
-        refused ?? no('another change came first', 'check the cluster again, then repeat the command', true),
+        refused ??
+          no(
+            'the command was not applied, because another change came first',
+            'check `muster status`, then repeat the command',
+            true,
+          ),
       )
     }
   }
@@ -406,7 +419,7 @@ function liveStateError(
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
     return no(
       `${nameOf(plan, id)} is one of two servers, and the other would be left without a majority`,
-      `first run \`muster node demote ${nameOf(plan, id)}\`; if it is gone, \`muster recover\``,
+      `first run \`muster node demote ${nameOf(plan, id)}\`; if that server is permanently lost, run \`muster recover\``,
     )
   switch (command.verb) {
     case 'remove':
@@ -426,15 +439,19 @@ function liveStateError(
     case 'promote': {
       const error = promotionError(state, plan, now)
       if (error !== null)
-        return no(`no node can be promoted now: ${error}`, 'wait, or fix that first', plan.act !== null)
+        return no(
+          `no node can be promoted now: ${error}`,
+          'wait, or fix the cause, then repeat the command',
+          plan.act !== null,
+        )
       if (recordOf(state, id)?.claim.serverPreference === 'never')
         return no(
           `${nameOf(plan, id)} is configured never to be a server`,
-          'change that in its configuration first',
+          'change `role` in that machine’s configuration first',
         )
       if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
       return no(
-        `${nameOf(plan, id)} is not ready, or does not know the newest plan yet`,
+        `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
         'check `muster status`, and repeat the command in a moment',
         isAlive(state, id, now),
       )
@@ -462,7 +479,7 @@ function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
     if (releases !== null)
       return no(
         `${name} runs k3s ${version}, which cannot change its tokens`,
-        `upgrade first: ${releases} can`,
+        `upgrade k3s first: ${releases} can rotate tokens`,
       )
   }
   return null

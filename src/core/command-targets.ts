@@ -91,7 +91,8 @@ export function commandTargets(
     const found = candidates(state, plan, word)
     const [id] = found
     if (id === undefined) return no(`no node is called ${word}`, suggestion(state, plan, word))
-    if (found.length > 1) return no(`${word} is ambiguous: ${found.join(' or ')}`, 'write more of the ID')
+    if (found.length > 1)
+      return no(`${word} is ambiguous: ${found.join(' or ')}`, 'use a longer prefix of the node ID')
     resolved.targets.push(id)
     const nonMember = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
     if (nonMember !== undefined) resolved.records.push(nonMember)
@@ -110,7 +111,7 @@ const SUGGESTED_MAX = 5
 function suggestion(state: NodeState, plan: Plan, word: string): string {
   const left = formerMembers(plan, word)
   if (left.length > 0)
-    return `it has left the cluster; if it was stolen, run ${left.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
+    return `that node has left the cluster; if it was stolen, run ${left.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
   const same = new Set(byHostName(state, plan, word))
   const stem = word.replace(/-?[0-9]*$/, '')
   const isAlike = (name: string): boolean =>

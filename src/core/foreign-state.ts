@@ -34,7 +34,7 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
     state.blocked = {
       code: 'state.ephemeral',
       message: `the state directory does not survive a reboot: ${given.ephemeral}`,
-      hint: 'put it on a disk (--state DIR), or set `muster.allow_ephemeral: true` in a lab',
+      hint: 'put the directory on a persistent disk (--state DIR), or set `muster.allow_ephemeral: true` in a lab',
     }
   } else if (isForeign(state)) {
     state.blocked = {

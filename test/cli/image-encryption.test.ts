@@ -104,7 +104,7 @@ describe('disk_encryption', () => {
 
   it('is refused for other systems, as a recovery key is without it', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
-      'only in muster’s own system',
+      'only in images that muster builds itself',
     )
     expect((await run(['image', 'build', saved(''), '--recovery-key', files.path('key')])).stderr).toContain(
       'does not enable encryption',

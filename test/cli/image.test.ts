@@ -121,7 +121,7 @@ it.each(['stick', 'serve'])(
     const ran = await run(['image', verb, other, ...rest])
     expect(ran.code).toBe(1)
     expect(ran.stderr).toMatch(
-      verb === 'stick' ? /is not a disk image for machines\n.*muster image make/ : /lo has no IPv4/,
+      verb === 'stick' ? /is not a disk image that muster built\n.*muster image make/ : /lo has no IPv4/,
     )
   },
 )

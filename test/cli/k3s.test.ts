@@ -210,7 +210,7 @@ describe('muster rollout rollback', () => {
   it('says where to ask when this machine knows of none before', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', 'done') }
     const { code, stderr } = await muster('rollout', 'rollback', '--yes')
-    expect([code, stderr]).toEqual([1, expect.stringContaining('run it on another server')])
+    expect([code, stderr]).toEqual([1, expect.stringContaining('run the command on another server')])
   })
 
   it('means an operating system where that came last, unless --settings says otherwise', async () => {

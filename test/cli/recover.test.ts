@@ -71,7 +71,7 @@ describe('recover', () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY
     const { code, stdout } = await run(at('--dry-run', '--from', 'rack-1'))
-    expect([code, stdout.includes('A new cluster generation can begin')]).toEqual([0, true])
+    expect([code, stdout.includes('The cluster can be recovered')]).toEqual([0, true])
     expect(documentOf(await run(at('--dry-run', '--json')))).toEqual({ survey: SURVEY })
     expect(lab().daemon.recoveries).toEqual([])
     expect(lab().daemon.surveys[0]?.from).toBe('rack-1')

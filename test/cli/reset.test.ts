@@ -115,7 +115,7 @@ describe('muster reset without a daemon', () => {
 
   it('says where there was nothing', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', join(lab().directory, 'none')])
-    expect([code, stdout]).toEqual([0, expect.stringContaining('this machine is already a new one')])
+    expect([code, stdout]).toEqual([0, expect.stringContaining('there is no state to reset')])
   })
 
   it('leaves a directory alone on which a daemon runs', async () => {
@@ -124,7 +124,7 @@ describe('muster reset without a daemon', () => {
     lock.release()
     expect(code).toBe(1)
     expect(stderr).toContain('in use by another muster')
-    expect(stderr).toContain('stop its daemon first')
+    expect(stderr).toContain('stop the daemon first')
     expect(readdirSync(state).sort()).toEqual(['identity', LOCK_FILE].sort())
   })
 

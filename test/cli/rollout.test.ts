@@ -105,7 +105,7 @@ describe('muster rollout limit', () => {
   })
 
   it.each([
-    [[], 'no limit was given'],
+    [[], 'no rollout limit was given'],
     [['--max-unavailable', '0'], '--max-unavailable: '],
     [['--window', 'at night'], '--window: must be hours such as'],
     [['--window', '02:00-02:00'], '--window: must not begin and end'],

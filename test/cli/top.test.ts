@@ -220,5 +220,5 @@ describe('muster top', () => {
 it('muster top without a terminal names what works there', async () => {
   const { code, stderr } = await run(['top'])
   expect(code).toBe(2)
-  expect(stderr).toMatch(/no terminal to draw on\n.*muster status --watch/)
+  expect(stderr).toMatch(/no terminal, which `muster top` requires\n.*muster status --watch/)
 })

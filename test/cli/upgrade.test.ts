@@ -139,7 +139,7 @@ describe('muster upgrade', () => {
 v2 goes to every machine that boots from images, in this order:
   rack-4 (agent): unknown → v2
   rack-1 (server): unknown → v2
-then it waits for \`muster rollout resume\`, and continues:
+then the rollout waits for \`muster rollout resume\`, and continues:
   rack-3 (server): unknown → v2
   rack-2 (server): unknown → v2
 nothing stands in the way of the upgrade

@@ -179,7 +179,7 @@ describe('a value', () => {
       '4 muster.max_nodes: leaves room for 2 nodes, but 3 are expected initially',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: names 1, but 3 are needed to form a cluster of 3',
+      '4 muster.founders: names 1, but 3 machines are needed to form a cluster of 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([

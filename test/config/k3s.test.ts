@@ -270,7 +270,7 @@ describe('arguments', () => {
 describe('the ranges of pods and services', () => {
   it('are IPv4, for machines have such addresses in the mesh', () => {
     expect(faultsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([
-      '4 muster.distribution.args.0: --cluster-cidr contains "fd00:52::/56", but here k3s knows each machine only by an IPv4 address',
+      '4 muster.distribution.args.0: --cluster-cidr contains "fd00:52::/56", but muster gives k3s nodes only IPv4 addresses',
     ])
   })
 

@@ -174,7 +174,7 @@ describe('a cluster of 0.2.0', () => {
     for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     stage.switchOff(old)
     stage.pass(30_000)
-    expect(give(stage, RAISE)).toBe('it is not known which muster runs on host-2')
+    expect(give(stage, RAISE)).toBe('the muster version on host-2 is unknown')
     install(stage, [old])
     expect(give(stage, RAISE)).toBe('ok')
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })

@@ -31,7 +31,7 @@ describe('three servers, two of which burn', () => {
     const { exitCode, stdout, stderr } = await left().muster(['recover', '--yes'])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('there is nothing to recover')
-    expect(stdout).not.toContain('A new cluster generation can begin')
+    expect(stdout).not.toContain('The cluster can be recovered')
     expect(await historyOf(left())).not.toContainEqual(expect.objectContaining({ cause: 'recovered' }))
   })
 
@@ -47,7 +47,7 @@ describe('three servers, two of which burn', () => {
       })
       const shown = await left().muster(['recover', '--dry-run'])
       expect(shown.exitCode, shown.stderr).toBe(0)
-      expect(shown.stdout).toContain('A new cluster generation can begin')
+      expect(shown.stdout).toContain('The cluster can be recovered')
       expect(shown.stdout).toContain(`the datastore continues from the data of ${before.self.name}`)
       for (const host of lost()) expect(shown.stdout).toContain(host.name)
       expect((await statusOf(left())).cluster.era).toBe(before.cluster.era)

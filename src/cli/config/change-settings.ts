@@ -156,7 +156,9 @@ export async function effectLines(
   return [
     ...restartLines(current, wanted, running),
     ...warnings,
-    ...(isPermanent ? ['You can only return to the older minor version with a snapshot from before.'] : []),
+    ...(isPermanent
+      ? ['To return to the older minor version later, you must restore a snapshot from before this upgrade.']
+      : []),
   ]
 }
 
@@ -241,6 +243,6 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
   throw new CliError(
     'MUSTER_E_REFUSED',
     `${settingChangeLines(fixed).join()}: this cannot be changed in an existing cluster`,
-    'keep the value, or form a new cluster with the other one and move there',
+    'keep the current value, or create a new cluster with the new value and migrate your apps',
   )
 }

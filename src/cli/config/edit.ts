@@ -66,12 +66,12 @@ async function openEditor(file: string, { io: { env } }: Context): Promise<void>
   if (code === 'ENOENT')
     throw new UsageError(
       `the editor ${named} is not installed`,
-      'set EDITOR to yours, such as `EDITOR=nano muster config edit`',
+      'set EDITOR to an installed editor, such as `EDITOR=nano muster config edit`',
     )
   if (failed)
     throw new CliError(
       'MUSTER_E_DECLINED',
       `${named} failed (${exitCode ?? code}): nothing was changed`,
-      `your text is in ${file}`,
+      `your edits are saved in ${file}`,
     )
 }

@@ -37,7 +37,7 @@ export async function checkVersionChange(
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${wanted.version} is an older minor version than ${newer}: a downgrade requires restoring an earlier snapshot`,
-      `an older minor version may not read what the newer one wrote: stay with ${newer}, or use a later release`,
+      `an older minor version may be unable to read the current datastore: stay with ${newer}, or use a later release`,
     )
   const back = downgradeIn(current, wanted, running)
   if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.fault, back.hint)

@@ -42,7 +42,7 @@ export async function downloadsOfRelease(
     }
   }
   if (before === null || k3s.artefacts.length === 0) {
-    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` brings it to them.`
+    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
     return { edits: [], remark }
   }
   const next = new ReleaseFiles(before, version, distribution, context)

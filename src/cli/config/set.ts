@@ -105,7 +105,7 @@ function keyValuePairs(words: readonly string[]): SettingEdit[] {
     return [{ kind: 'set', key: withoutPrefix(first), value: next }, ...keyValuePairs(others)]
   throw new UsageError(
     `${first} has no value`,
-    `write it after the key; \`muster config unset ${first}\` resets it to its default`,
+    `write the value after the key; \`muster config unset ${first}\` resets the key to its default`,
   )
 }
 

@@ -97,7 +97,7 @@ export async function sendCommand(
     throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       'this node is not in a cluster yet',
-      '`muster status` says what it is waiting for',
+      '`muster status` says what the node is waiting for',
     )
   const meant = withIds(command, nodes)
   // The signature is valid only in this cluster generation, and only for the next few plan changes.
@@ -141,7 +141,7 @@ export async function checkRaise(
     throw new CliError(
       'MUSTER_E_OLDER',
       `muster on ${status.self.name} is too old for format level ${level}`,
-      'update muster there first',
+      'update muster on that machine first',
     )
   await requireAccepted({ verb: 'raise', level }, options, context)
   return raiseLines(status, level)

@@ -30,12 +30,12 @@ export function olderSlotLines(status: StatusDocument, level: number): string[] 
     ...about(
       'other slot',
       fallback,
-      'A machine that falls back to that slot keeps its data, but cannot rejoin until it boots the newer system. Rollbacks to that slot are refused. The next `muster upgrade` replaces it.',
+      'A machine that falls back to that slot keeps its data, but cannot rejoin until it boots the newer system. Rollbacks to that slot are refused. The next `muster upgrade` replaces that slot.',
     ),
     ...about(
       'recovery system',
       recovery,
-      'A machine that boots it shows as unreachable, not as in recovery.',
+      'A machine that boots its recovery system shows as unreachable, not as in recovery.',
     ),
   ]
 }

@@ -49,7 +49,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
   if (admitted === null)
     throw new UsageError(
       'your key cannot be added to the `muster:` block as it is written',
-      `add \`remote: {}\` and \`operators: [${operator}]\` to it yourself`,
+      `add \`remote: {}\` and \`operators: [${operator}]\` to that block manually`,
     )
   const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
   const remarks = [

@@ -78,7 +78,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   if (options.recoveryKey !== undefined && !disk.isEncrypted)
     throw new UsageError(
       `--recovery-key is for encrypted disks, but ${file} does not enable encryption`,
-      'add `disk_encryption: true` to it',
+      'add `disk_encryption: true` to that file',
     )
   const run = new DiskRun(disk, options, context)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()

@@ -149,14 +149,14 @@ export class DiskRun {
     print(
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
-    remark('It contains the token: whoever has the file can join.')
+    remark('The disk image contains the token: whoever has the file can join.')
     if (this.#disk.isEncrypted)
       remark(
         'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
       )
     else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
       remark(
-        'Its manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
+        'The image’s manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
       )
     if (
       /passw|PRIVATE KEY/i.test(

@@ -44,7 +44,10 @@ export function addImageExtract(image: Command, context: Context): void {
 async function extract(disk: string, file: string, options: Options, context: Context): Promise<void> {
   const system = await openImageFile(disk)
   if (!system.isInDisk)
-    throw new UsageError(`${disk} is not a disk image`, '`muster upgrade` takes this file as it is')
+    throw new UsageError(
+      `${disk} is not a disk image`,
+      '`muster upgrade` accepts this file directly, without extraction',
+    )
   const { read } = options.withConfig ? await withConfig(system) : system
   try {
     await pipeline(read(), createWriteStream(file, { flags: 'wx', mode: options.withConfig ? 0o600 : 0o666 }))
@@ -59,7 +62,9 @@ async function extract(disk: string, file: string, options: Options, context: Co
   if (options.json) return context.printJson({ file, sha256 })
   if (options.withConfig)
     return context.print(
-      plain(`${file} has the system and the cloud-config’s passwords: sign it, and delete it.`),
+      plain(
+        `${file} contains the OS image and the cloud-config’s passwords: delete the file after you have signed it.`,
+      ),
     )
   context.print(
     plain(

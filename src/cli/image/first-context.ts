@@ -78,9 +78,9 @@ export class FirstContext {
     const key = this.#key()
     const why =
       known.length > 0
-        ? `Your context ${name} trusts other machines than these, and stays as it is.`
+        ? `Your context ${name} trusts other machines than the ones just seen, so it was not changed.`
         : key === null
-          ? 'The image names operators whose keys are not here.'
+          ? 'This computer has none of the operator keys that the image authorizes.'
           : 'These machines were not installed by this run, so they are not trusted automatically.'
     return [why, ...this.#manualSteps(key)]
   }

@@ -42,7 +42,10 @@ export function addImageMake(image: Command, context: Context): void {
 async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
   if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption')))
-    throw new UsageError('`disk_encryption` works only in muster’s own system', 'use `muster image build`')
+    throw new UsageError(
+      '`disk_encryption` works only in images that muster builds itself',
+      'use `muster image build`',
+    )
   const run = new DiskRun(disk, options, context)
   // Kairos accepts account settings that muster's Debian image rejects, such as SSH keys from GitHub.
   const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))

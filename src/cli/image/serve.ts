@@ -103,7 +103,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(lineOf(card, address, text), withdrawn, answer)),
     onMember: (member) => access?.hear(member),
-    onWhole: () => void advise().then(() => remark('Press Ctrl-C unless more machines are to come.')),
+    onWhole: () => void advise().then(() => remark('Press Ctrl-C unless you have more machines to install.')),
   })
     .catch((error: unknown) => {
       if (!signal.aborted) throw error
@@ -111,7 +111,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
     .finally(() => questions?.close())
   remark('ended')
   if (begun.size > 0)
-    remark(`not installed yet: ${[...begun].join(', ')}. Run the command again, and they start over`)
+    remark(`not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`)
   await advise()
 }
 

@@ -90,7 +90,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
     throw new CliError(
       'MUSTER_E_REFUSED',
       `there are ${KEYS_MAX} keys already, of operators and readers`,
-      'remove one first: `muster operator list` shows them',
+      'remove a key first: `muster operator list` shows all keys',
     )
   }
   refuseLockout(operators, after.operators, context)
@@ -103,7 +103,7 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   const { operators, readers } = before
   const key = [...operators, ...readers].find((known) => known === word.trim())
   if (key === undefined)
-    throw new UsageError(`the cluster has no key ${word}`, '`muster operator list` shows them')
+    throw new UsageError(`the cluster has no key ${word}`, '`muster operator list` shows the authorized keys')
   const others = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
   const after = { operators: others(operators), readers: others(readers) }
   refuseLockout(operators, after.operators, context)
@@ -120,7 +120,7 @@ export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[
   throw new CliError(
     'MUSTER_E_REFUSED',
     'this is the last operator’s key: nobody could manage the cluster remotely any more',
-    'add another operator first, or remove it on a server',
+    'add another operator first, or remove this key on a server',
   )
 }
 

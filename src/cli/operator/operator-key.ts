@@ -65,7 +65,7 @@ export function readOperatorKey(file: string): OperatorKey {
   return keyOf(privateKey, operator)
 }
 
-const HOW = 'make one with `muster operator new FILE`'
+const HOW = 'generate a key with `muster operator new FILE`'
 
 function readPrivately(file: string): Buffer {
   let fd: number

@@ -35,7 +35,10 @@ export async function configChanges(
   }
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
   if (others.some((other) => changesBetween(other, after).length > 0))
-    throw new UsageError('these images have different cloud-configs', 'build them all from one file')
+    throw new UsageError(
+      'these images have different cloud-configs',
+      'build all images from the same cloud-config',
+    )
   const limited = turnsFor(CONCURRENCY)
   const ask = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))

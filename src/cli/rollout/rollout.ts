@@ -107,7 +107,10 @@ function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
     ...(acceptDowntime !== undefined && { acceptDowntime }),
   }
   if (Object.keys(given).length === 0)
-    throw new UsageError('no limit was given', 'give one, such as --no-window or --max-unavailable 3')
+    throw new UsageError(
+      'no rollout limit was given',
+      'pass an option such as --no-window or --max-unavailable 3',
+    )
   const limits = limitsSchema.safeParse(given)
   if (limits.success) return limits.data
   throw outOfRange(limits.error)
@@ -169,7 +172,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is aborted',
-      '`muster run --all` begins a new one',
+      '`muster run --all` starts a new rollout',
     )
   const flag = isOs ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`
@@ -177,6 +180,6 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the rollout is ${rollout.state}`,
-    `fix what stopped it and run \`muster rollout resume${flag}\`, or run \`muster ${end}\``,
+    `fix the cause and run \`muster rollout resume${flag}\`, or run \`muster ${end}\``,
   )
 }

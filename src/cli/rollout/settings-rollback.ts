@@ -27,8 +27,8 @@ export async function settingsToRollBack(
   if (before != null) return { current, wanted: { ...current, k3s: before } }
   throw new CliError(
     'MUSTER_E_REFUSED',
-    'this machine does not know the former settings',
-    'run it on another server; or change single settings with `muster config set KEY VALUE`',
+    'cannot roll back: this machine does not know the former settings',
+    'run the command on another server; or change single settings with `muster config set KEY VALUE`',
   )
 }
 
@@ -44,7 +44,7 @@ export async function rollBackSettings(
   if (other !== undefined)
     throw new UsageError(
       `--${other} is for the operating system, and the last rollout changed settings`,
-      'leave it out; or choose the other rollout with --os',
+      'remove that option, or select the operating system rollout with --os',
     )
   await changeSettings(back.current, back.wanted, { ...options, ...ROLLBACK }, context)
   return true

@@ -333,7 +333,7 @@ export function parseImage(word: string, signature: string | null): Image {
   if (needsDaemon(word))
     throw new UsageError(
       `${JSON.stringify(word)} must be the only image`,
-      'give it alone; --arch makes it for several architectures',
+      'pass only this image; use --arch to convert it for several architectures',
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
@@ -420,5 +420,5 @@ export function upgradeOrderLines({ order, target }: Pick<PlannedUpgrade, 'order
   const others = order.filter(({ canary }) => !canary).map(lineOf)
   const head = `${plain(what)} goes to every machine that boots from images, in this order:`
   if (canaries.length === 0 || others.length === 0) return [head, ...canaries, ...others]
-  return [head, ...canaries, 'then it waits for `muster rollout resume`, and continues:', ...others]
+  return [head, ...canaries, 'then the rollout waits for `muster rollout resume`, and continues:', ...others]
 }

@@ -38,7 +38,7 @@ export async function chooseCluster(
   if (named !== undefined && (!asksDaemon || here !== undefined)) {
     throw new UsageError(
       `\`muster ${path}\` only works on the machine where you type it, not with --cluster`,
-      'leave --cluster out, or log in to the machine that you mean',
+      'leave --cluster out, or log in to the machine where the command should run',
     )
   }
   if (named !== undefined && socket !== undefined)
@@ -56,8 +56,8 @@ export async function chooseCluster(
     throw new UsageError(
       `\`muster ${path}\` only works on the machine where you type it, and the cluster ${name} is chosen`,
       named === undefined && env.MUSTER_CLUSTER
-        ? 'log in to the machine that you mean; for this one, unset MUSTER_CLUSTER'
-        : 'log in to the machine that you mean; for this one, first run `muster context use` without a name',
+        ? 'log in to the target machine; to run the command locally, unset MUSTER_CLUSTER'
+        : 'log in to the target machine; to run the command locally, first run `muster context use` without a name',
     )
   }
   const site = all.get(name)
@@ -70,7 +70,7 @@ export async function chooseCluster(
       new UsageError(
         `${file} has no cluster ${name}`,
         all.size === 0
-          ? '`muster context add NAME ADDRESS --key FILE` adds it'
+          ? '`muster context add NAME ADDRESS --key FILE` adds a cluster'
           : nearest(name, [...all.keys()], 'clusters'),
       )
     )
@@ -80,8 +80,8 @@ export async function chooseCluster(
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `this computer knows no machine of ${name} yet`,
-      `\`muster image serve\` adds those that it installs; if they run already: \`${add.join(' ')}\``,
+      `this computer knows no machine of ${name} yet, so it cannot connect`,
+      `\`muster image serve\` adds the machines that it installs; to add running machines: \`${add.join(' ')}\``,
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')

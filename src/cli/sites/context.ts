@@ -97,5 +97,5 @@ async function remove(name: string, { json }: JsonOption, context: Context): Pro
 function requireContext(name: string, { all, faulty }: ClusterContexts): void {
   if (all.has(name)) return
   const hint = all.size === 0 ? 'there are none yet' : nearest(name, [...all.keys()], 'clusters')
-  throw faulty.get(name) ?? new UsageError(`no cluster is called ${name} here`, hint)
+  throw faulty.get(name) ?? new UsageError(`no cluster is called ${name} in your contexts file`, hint)
 }

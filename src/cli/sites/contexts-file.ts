@@ -253,7 +253,7 @@ function dataIn(document: Document, path: string): unknown {
 const unusableFile = (path: string, why: string): UsageError =>
   new UsageError(
     `${path}: ${why}`,
-    'correct it, or move it away and add the clusters again with `muster context add`',
+    'correct the file, or move it away and add the clusters again with `muster context add`',
   )
 
 function textOf(path: string): string | null {

@@ -54,7 +54,7 @@ async function pin(options: Options, context: Context): Promise<void> {
     throw new CliError(
       'MUSTER_E_PINNED',
       `the token is pinned to another cluster, ${token.pin}`,
-      'use the token that the network was made with',
+      'use the network’s original, unpinned token',
     )
   }
   const text = encodeToken(pinned)
@@ -73,13 +73,13 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
       throw new CliError(
         'MUSTER_E_REFUSED',
         'the token was rotated, and this machine does not know the new one',
-        'run it on a server of the cluster',
+        'run the command on a server of the cluster',
       )
     if (context.cluster() !== null)
       throw new CliError(
         'MUSTER_E_REFUSED',
-        'only the configuration of the machines has the token, because it was never rotated',
-        'run it on a machine of the cluster, or use --token-file',
+        'the daemon cannot provide the token: a token that was never rotated exists only in the machines’ configuration',
+        'run the command on a machine of the cluster, or use --token-file',
       )
   }
   return configuredToken(options.config ?? [], context)
@@ -92,7 +92,7 @@ async function genesisOfDaemon(options: Options, token: Token, context: Context)
   if (foreign !== null) {
     throw new CliError(
       'MUSTER_E_PINNED',
-      `the daemon belongs to the network ${cluster.network}, but the token to ${foreign}`,
+      `the daemon belongs to the network ${cluster.network}, but the token belongs to ${foreign}`,
       'give the token of that network, or the right --genesis',
     )
   }

@@ -61,7 +61,7 @@ async function rotate(options: Options, context: Context): Promise<void> {
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))
   context.remark(
-    'This is a secret. Write it into the configuration of all machines, and of those that join later.',
+    'This is a secret. Add the new token to the configuration of every machine, including machines that join later.',
   )
   context.print(token)
 }

@@ -45,7 +45,7 @@ export function addTop(program: Command, context: Context): void {
 async function top(options: SocketOption, context: Context): Promise<void> {
   const { io } = context
   if (io.stdin.isTTY !== true || io.stdout.isTTY !== true)
-    throw new UsageError('there is no terminal to draw on', 'use `muster status --watch`')
+    throw new UsageError('there is no terminal, which `muster top` requires', 'use `muster status --watch`')
   const client = context.connect(options)
   // A missing daemon is reported before the screen is taken over.
   const status = await client.status()

@@ -78,8 +78,8 @@ export function secretWarnings(
     message: `${locationText(place)}: contains a secret, and every member of the cluster can read it`,
     hint:
       kind === 'k3s'
-        ? 'keep it on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
-        : 'keep it on the servers, in a file that the argument names',
+        ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
+        : 'keep the secret on the servers, in a file that the argument names',
   }))
 }
 

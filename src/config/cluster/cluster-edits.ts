@@ -140,7 +140,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
   if (FIXED_KEYS.includes(key))
     return error(
       'cannot change after the cluster has formed',
-      'create a new cluster with the other value, and move to it',
+      'create a new cluster with the new value, and migrate your apps',
     )
   if (distribution === 'etcd' && key.startsWith('distribution.download'))
     return { ...error('', ''), ...localKeyError(key) }

@@ -40,7 +40,7 @@ export function readK0s(
       ...muster.place(`distribution.${key}`),
       key: `muster.distribution.${key}`,
       message: `cannot be used when distribution.kind is k0s: ${why}`,
-      hint: 'remove it, or set distribution.kind to k3s',
+      hint: 'remove this key, or set distribution.kind to k3s',
     })
   }
   const settings: KubernetesSettings = {

@@ -299,7 +299,7 @@ export function readRules({ muster, errors }: KubernetesInputs): KubernetesSetti
       errors.push({
         ...place,
         message: 'has neither labels nor taints',
-        hint: 'add some, or remove the rule',
+        hint: 'add labels or taints, or remove the rule',
       })
     }
     return { match: { names: names ?? null, role: role ?? null }, labels, taints }
@@ -337,7 +337,7 @@ function checkRanges(
       (mode === 'none' && own.every((range) => range.includes(':')))
     )
       continue
-    const message = `--${flag} contains ${shown(ipv6Range)}, but here k3s knows each machine only by an IPv4 address`
+    const message = `--${flag} contains ${shown(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
     bootstrapErrors.push({ ...place, message, hint: 'use only IPv4 ranges' })
   }
   for (const { what, place, ranges: own } of mode === 'none' ? [] : ranges) {

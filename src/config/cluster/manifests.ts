@@ -68,7 +68,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
     if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
       const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
-      const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
+      const hint = 'if the manifest is correct, correct the checksum or leave it out: only a url needs one'
       bootstrapErrors.push({ ...at, message, hint })
       return []
     }

@@ -42,7 +42,7 @@ const isExample = (token: Token): boolean =>
 /** Matches text that is probably an EdgeVPN token whose beginning was cut off. */
 const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
 
-const NEW_TOKEN_HINT = 'make one with `muster token new --expect N --network NAME`'
+const NEW_TOKEN_HINT = 'generate a token with `muster token new --expect N --network NAME`'
 
 export function readTokenFile(
   named: string,
@@ -132,7 +132,7 @@ export function readToken(
     warn(
       'config.cut-token',
       message,
-      'copy the whole token: machines that have all of it form another network',
+      'copy the whole token: this machine cannot join machines that have the complete token',
     )
   }
   if (foreign.isWeak) {

@@ -131,7 +131,7 @@ function withoutOldVariables(
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
       message: `has ${name}, which is reserved for muster`,
-      hint: 'remove it: muster.failover_after configures failover, and etcd’s heartbeat adapts to the latency automatically',
+      hint: 'remove this variable: muster.failover_after configures failover, and etcd’s heartbeat adapts to the latency automatically',
     })
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
   return written
@@ -184,7 +184,7 @@ function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
     errors.push({
       ...muster.place(key),
       message: `cannot be used when distribution.kind is ${kind}`,
-      hint: 'remove it, or set distribution.kind to k3s',
+      hint: 'remove this key, or set distribution.kind to k3s',
     })
   }
   warnIgnoredK3sKeys(inputs, kind)
@@ -198,7 +198,7 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
       code: 'config.ignored',
       severity: 'warning',
       message: `${locationText(kairos.place(key))}: is ignored, because distribution.kind is ${kind}`,
-      hint: 'remove it, or write `muster: {distribution: {kind: k3s}}`',
+      hint: 'remove this key, or write `muster: {distribution: {kind: k3s}}`',
     })
   }
 }
@@ -217,7 +217,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
       errors.push({
         ...place,
         message: `is ${other}, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
-        hint: 'remove it here, or make a token with the right number for all machines',
+        hint: 'remove this key, or make a token with the right number for all machines',
       })
     }
     return fromToken
@@ -229,7 +229,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
         ...NOWHERE,
         key: 'muster.expect',
         message: `is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
-        hint: 'set it, the same on every machine, or use a token from `muster token new`, which contains it',
+        hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which contains it',
       })
     }
     return null
@@ -259,7 +259,7 @@ function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
   errors.push({
     ...kairos.place('p2p.network_id'),
     message: `differs from the token’s network, ${token.token.network}`,
-    hint: 'remove it here, or make a token for this network: `muster token new --network NAME`',
+    hint: 'remove this key, or make a token for this network: `muster token new --network NAME`',
   })
 }
 
@@ -269,7 +269,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `names ${new Set(founders).size}, but ${quorum} are needed to form a cluster of ${expect}`,
+    message: `names ${new Set(founders).size}, but ${quorum} machines are needed to form a cluster of ${expect}`,
     hint: 'list more of the initial machines, or remove this key',
   })
 }

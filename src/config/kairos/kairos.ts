@@ -241,12 +241,12 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     warn(
       'config.vpn',
       'in Kairos there is still a VPN, which Kubernetes does not use; in muster there is none',
-      'remove it to get a VPN that Kubernetes uses too, or set p2p.vpn.create: false',
+      'remove this key to get a VPN that Kubernetes uses too, or set p2p.vpn.create: false',
     )
   }),
   ignored(
     'p2p.vpn.env',
-    'it configures EdgeVPN, which muster does not use: see muster.vpn and muster.discovery instead',
+    'this key configures EdgeVPN, which muster does not use: see muster.vpn and muster.discovery instead',
   ),
   entry(
     'p2p.auto.ha.master_nodes',

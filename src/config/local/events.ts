@@ -57,7 +57,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
   }
   const format = given ?? formatAt(webhook, named !== undefined)
   if (format === 'ntfy' && new URL(webhook).pathname === '/') {
-    const hint = 'write it as in the app on your phone: https://ntfy.sh/TOPIC'
+    const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({ ...muster.place('events.webhook'), message: 'has no ntfy topic', hint })
     return null
   }

@@ -60,7 +60,7 @@ function readFrom(
   const text = bareValue(line)
   const message = text === '' ? 'does not contain the URL of a datastore' : externalDbError(text)
   if (message !== null) {
-    const hint = 'write it as for k3s’ flag --datastore-endpoint'
+    const hint = 'write the URL in the format of the k3s flag --datastore-endpoint'
     errors.push({ file, line: null, key: null, message, hint })
     return null
   }

@@ -125,7 +125,7 @@ function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
       errors.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${what}` })
     } else if (value !== null && !['auto', 'none', kind].includes(slots)) {
       const message = `has no effect: os.slots is ${slots}`
-      const hint = `remove it, or set os.slots to ${kind}, which uses it`
+      const hint = `remove this key, or set os.slots to ${kind}, which uses it`
       errors.push({ ...muster.place(`os.${key}`), message, hint })
     }
   }
@@ -134,7 +134,7 @@ function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
       code: 'config.no-program',
       severity: 'warning',
       message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
-      hint: 'put it there and run `chmod +x` on it: until then, this machine gets no upgrades of its operating system',
+      hint: 'install the program at that path and run `chmod +x` on it: until then, this machine gets no upgrades of its operating system',
     })
   }
   return settings

@@ -4,7 +4,8 @@ import type { Refuse } from './values.ts'
 const PACKAGES_HINT = 'each build installs the latest packages'
 const RESIZE_HINT = 'the data partition grows automatically'
 const NO_DEFAULT = 'there is no default account: write one into `users:`, with its `passwd` or keys'
-const FORMAT_HINT = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
+const FORMAT_HINT =
+  'this key could format a disk at every boot: format the disk once by hand, and mount it in `bootcmd`'
 export const NO_IMPORTS = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
 
 /** Keys that are ignored with a warning, each with the reason. */
@@ -29,9 +30,9 @@ export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
   ['disk_setup', FORMAT_HINT],
   ['fs_setup', FORMAT_HINT],
   ['mounts', 'the root is read-only: make a folder below /srv in `bootcmd`, and mount it there'],
-  ['stages', 'it is for Kairos: write `users:`, `write_files:` and `runcmd:` at the top level'],
-  ['power_state', 'remove it: the machine would shut down or reboot at every boot'],
-  ['autoinstall', 'it is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
+  ['stages', 'this key is for Kairos: write `users:`, `write_files:` and `runcmd:` at the top level'],
+  ['power_state', 'remove this key: the machine would shut down or reboot at every boot'],
+  ['autoinstall', 'this key is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
 ])
 
 /** Matches an unconditional reboot or shutdown command. A conditional command may run only once, and is allowed. */

@@ -14,7 +14,7 @@ const url = textThat(
 const thumbprint = matching(
   /^[\w-]{43}$/,
   'is not the thumbprint of a key',
-  '`tang-show-keys PORT` prints it on the server',
+  '`tang-show-keys PORT` prints the thumbprint on the tang server',
 )
 
 const server = textOr(

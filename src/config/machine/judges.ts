@@ -48,11 +48,16 @@ export async function judge(
   )
   const { data: answer } = answerSchema.safeParse(jsonOrNull(stdout))
   if (answer === undefined) {
-    const message = `netplan and cloud-init could not check it: ${stderr.split('\n').at(-1)}`
+    const message = `netplan and cloud-init could not check the cloud-config: ${stderr.split('\n').at(-1)}`
     return {
       faults: [],
       remarks: [
-        { ...NOWHERE, file: document.file, message, hint: 'that needs root, and a kernel with overlayfs' },
+        {
+          ...NOWHERE,
+          file: document.file,
+          message,
+          hint: 'the check needs root, and a kernel with overlayfs',
+        },
       ],
     }
   }

@@ -52,7 +52,7 @@ const account = mapOf({
   hashed_passwd: textThat(
     isShadowField,
     'is not the hash of a password',
-    'make one with `openssl passwd -6`',
+    'generate a hash with `openssl passwd -6`',
   ).optional(),
   plain_text_passwd: text.optional(),
   lock_passwd: flag.optional(),

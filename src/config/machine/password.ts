@@ -63,7 +63,7 @@ const change = z
       refusing(context)(
         [],
         'is not the hash of a password',
-        'make one with `openssl passwd -6`, or add `type: text`',
+        'generate a hash with `openssl passwd -6`, or add `type: text`',
       )
     const { hashed_passwd: hash = LOCKED, plain_text_passwd: plain } =
       passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}

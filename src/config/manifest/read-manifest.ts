@@ -66,7 +66,8 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
       if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
     }
   }
-  if (number === 0) return refuse({ message: 'is empty', hint: 'write Kubernetes’ objects into it' })
+  if (number === 0)
+    return refuse({ message: 'is empty', hint: 'add at least one Kubernetes object to the manifest' })
   return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX).map(named) }
 }
 

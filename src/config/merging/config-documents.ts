@@ -152,6 +152,7 @@ function withoutBlock(document: ConfigDocument): ConfigIssue {
     ...document.place(meant === undefined ? [] : [meant]),
     key: meant === undefined ? null : keyText([meant]),
     message: 'there is no `muster:` block in this file',
-    hint: meant === undefined ? 'add one, or do not name this file' : 'did you mean `muster:`?',
+    hint:
+      meant === undefined ? 'add that block, or do not pass this file to muster' : 'did you mean `muster:`?',
   }
 }

@@ -31,7 +31,7 @@ const HINTS: Readonly<Record<string, string>> = {
     'list image archives, as `docker save` makes them: {url: …, checksum: …}. Kubernetes pulls all other images itself',
   'distribution.manifests':
     'list the manifests for Kubernetes to apply: {url: …, checksum: …}, {file: …}, or {name: …, content: …} with the text itself',
-  'distribution.external_db': 'write it as for k3s’ flag --datastore-endpoint',
+  'distribution.external_db': 'write the URL in the format of the k3s flag --datastore-endpoint',
   'vpn.cidr': 'use a private range that none of your networks uses, such as 10.86.0.0/16',
   'discovery.peers':
     'write IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/7946; IPv6 in quotes, such as "[2001:db8::1]:7946"',

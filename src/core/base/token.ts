@@ -51,7 +51,7 @@ export function makeToken(
   pin: Digest | null,
 ): Token {
   if (secret.length !== SECRET_BYTES)
-    throw new TokenError('truncated', 'a secret has 32 bytes', 'make a new token')
+    throw new TokenError('truncated', 'the token’s secret must have 32 bytes', 'make a new token')
   if (expect !== null && (!Number.isInteger(expect) || expect < 1 || expect > EXPECT_MAX)) {
     throw new TokenError(
       'expect',
@@ -99,14 +99,14 @@ export function parseToken(text: string): Token {
   if (!trimmed.startsWith(PREFIX) || trimmed.length > TEXT_MAX) {
     throw new TokenError(
       'not-a-token',
-      `it does not begin with ${PREFIX}`,
+      `the token does not begin with ${PREFIX}`,
       'copy the token of the other machines; for a new network, make one with `muster token new`',
     )
   }
   if (trimmed === PREFIX) {
     throw new TokenError(
       'truncated',
-      'it is only the beginning of a token, as in examples',
+      'the token is an abbreviated placeholder, as in examples',
       'write the token of the other machines; for a new network, make one with `muster token new`',
     )
   }
@@ -115,7 +115,7 @@ export function parseToken(text: string): Token {
   if (!sameBytes(bytes.subarray(body.length), checksumOf(body))) {
     throw new TokenError(
       'checksum',
-      'its checksum is wrong: a character is missing or mistyped',
+      'the token’s checksum is wrong: a character is missing or mistyped',
       'copy the whole token again',
     )
   }
@@ -128,7 +128,7 @@ function decodeBase58(text: string): Uint8Array {
   } catch {
     throw new TokenError(
       'not-a-token',
-      'it contains a character that no token has',
+      'the token contains an invalid character',
       'copy the token again, without spaces or quotes',
     )
   }
@@ -139,7 +139,7 @@ function parseBody(body: Uint8Array): Token {
   if (version !== TOKEN_VERSION) {
     throw new TokenError(
       'version',
-      `its version is ${version}, but this program knows only ${TOKEN_VERSION}`,
+      `the token’s version is ${version}, but this muster supports only version ${TOKEN_VERSION}`,
       'update muster',
     )
   }
@@ -159,7 +159,7 @@ function parseBody(body: Uint8Array): Token {
 }
 
 const truncated = (): TokenError =>
-  new TokenError('truncated', 'it ends too early', 'copy the whole token again')
+  new TokenError('truncated', 'the token ends too early', 'copy the whole token again')
 
 export function pinToken(token: Token, genesis: string): Token {
   if (!/^[0-9a-f]{64}$/.test(genesis)) {

@@ -83,7 +83,10 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
     return
   }
   if (certified.index === own.index) {
-    enterConflict(step, `two plans are certified at index ${own.index}`)
+    enterConflict(
+      step,
+      `the servers have committed two conflicting versions of the cluster state, both at index ${own.index}`,
+    )
     return
   }
   adoptCertified(step, certified)

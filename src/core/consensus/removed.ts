@@ -46,7 +46,7 @@ function blockedAs(state: NodeState, left: DepartedMember): Blocked {
     code: 'node.removed',
     message: `this node was removed from the cluster${why}`,
     hint: state.admission.returns
-      ? `it comes back by itself, as an agent, once all servers run this release; or ${reset}`
+      ? `the node rejoins automatically, as an agent, once all servers run this release; or ${reset}`
       : reset,
   }
 }

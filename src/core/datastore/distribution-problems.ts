@@ -60,7 +60,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
       code: 'datastore-lost',
       severity: 'error',
       message: `the datastore has no quorum: ${needed} of its ${members.length} members are needed, but ${names.join(', ')} ${are} not answer`,
-      hint: `power them on or reconnect them: until then nothing can be changed. If they are lost for good, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
+      hint: `power them on or reconnect them: until then nothing can be changed. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]
 }
@@ -87,7 +87,7 @@ function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProb
       code: 'distribution.no-server',
       severity: 'error',
       message: `this agent cannot reach any server: ${members.map((id) => nameOf(plan, id)).join(', ')}`,
-      hint: `power them on, or check the network between them and this machine, which reconnects by itself${olderMusterHint(plan)}`,
+      hint: `power the servers on, or check the network between them and this machine, which reconnects by itself${olderMusterHint(plan)}`,
     },
   ]
 }
@@ -100,7 +100,7 @@ function rolloutWaits(plan: Plan): HostProblem[] {
       code: 'rollout.few-servers',
       severity: 'warning',
       message: `the rollout of ${targetText(plan)} waits: ${few}`,
-      hint: 'allow it with `muster rollout limit --accept-downtime`, or add servers',
+      hint: 'allow the downtime with `muster rollout limit --accept-downtime`, or add servers',
     },
   ]
 }

@@ -38,8 +38,8 @@ export function leavingBlock(state: NodeState): Blocked | null {
   const names = missing.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
   return {
     code: 'era.leaving',
-    message: `this server has confirmed a new cluster generation, and waits for ${names.join(', ')}`,
-    hint: `run \`muster recover\` on ${names.join(' and on ')}; if a server there is lost for good too, run it here again`,
+    message: `this server has confirmed the recovery of the cluster, and waits for ${names.join(', ')}`,
+    hint: `run \`muster recover\` on ${names.join(' and on ')}; if a server there is permanently lost too, run it here again`,
   }
 }
 

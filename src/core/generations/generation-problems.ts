@@ -40,7 +40,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
     {
       code: 'era.conflict',
       severity: 'error',
-      message: `this cluster was recovered more than once, and has two generations: this one is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
+      message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
       hint: isDropped(state, begun)
         ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
         : begun === undefined
@@ -65,7 +65,7 @@ function proposed(state: NodeState): HostProblem[] {
     {
       code: 'era.proposed',
       severity: 'warning',
-      message: `${nameOf(base.plan, by.where)} wants to continue the cluster without the lost servers, and waits for this server to confirm that`,
+      message: `${nameOf(base.plan, by.where)} wants to recover the cluster without the lost servers, and waits for this server to confirm that`,
       hint: 'look at the proposal with `muster recover --dry-run` here, and confirm it with `muster recover`',
     },
   ]
@@ -75,6 +75,6 @@ export const GENERATION_FULL: HostProblem = {
   code: 'era.full',
   severity: 'warning',
   message:
-    'the servers of this cluster have changed too often: they cannot change any more, and lost ones are not replaced',
+    'the servers of this cluster have changed too often: the limit is reached, so servers can no longer be added, removed or replaced',
   hint: 'everything else works; to allow changes again, run `muster recover` on every server, or once on the leader with an operator’s key',
 }

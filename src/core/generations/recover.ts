@@ -151,7 +151,7 @@ function surveyOf(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
   if (certified === null) {
     const refused = {
       message: 'this node is not in a cluster yet',
-      hint: '`muster status` shows what it is waiting for',
+      hint: '`muster status` shows what the node is waiting for',
     }
     return { era: null, nodes: [], proposal: null, refused }
   }
@@ -226,8 +226,8 @@ function propose(
   if (unanswered.length > 0) {
     const names = unanswered.map((id) => nameOf(plan, id)).join(', ')
     return {
-      message: `no answer from ${names}, although connected`,
-      hint: 'try again in a moment; a machine that is lost for good does not stay connected',
+      message: `cannot recover yet: these servers are still connected, but did not report their state: ${names}`,
+      hint: 'try again in a moment, when they have answered or their connections have timed out',
     }
   }
   const survivors = plan.voters.filter(isLeft).sort(compareText)
@@ -236,18 +236,21 @@ function propose(
   const chosen =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
   if (from !== null && isHealthy)
-    return { message: 'the datastore works, and continues as it is', hint: 'run the command without --from' }
+    return {
+      message: '--from does not apply: the datastore works, and does not need to be rebuilt',
+      hint: 'run the command without --from',
+    }
   if (from !== null && chosen === undefined) {
     const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
     return {
-      message: `${from} has no datastore data to continue from`,
-      hint: `servers that have some: ${names}`,
+      message: `${from} has no datastore data to recover from`,
+      hint: `servers that have datastore data: ${names}`,
     }
   }
   if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
     return {
       message: 'no server that answers has datastore data on its disk',
-      hint: 'bring back a server that has some, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
+      hint: 'bring back a server that has the data, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
     }
   }
   const [source] = chosen === undefined ? sources : [chosen]
@@ -264,7 +267,7 @@ function propose(
   const root = rootOf(crypto, start)
   if (root === null)
     return {
-      message: 'no new cluster generation can begin from this plan',
+      message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
       hint: 'rotate the token, or start a new cluster',
     }
   const era: ClusterGeneration = { start, operator: null, confirmations: [] }
@@ -312,7 +315,10 @@ function recoverError(
     return { message: blocked.message, hint: blocked.hint }
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
-    return { message: 'this node is not a server', hint: `run it on a server that still works, of ${names}` }
+    return {
+      message: 'this node is not a server',
+      hint: `run the command on one of these servers that still works: ${names}`,
+    }
   }
   if (state.durable.eras.length >= GENERATIONS_MAX)
     return {
@@ -326,9 +332,9 @@ function recoverError(
   )
   if (ahead !== undefined) {
     const [id, reply] = ahead
-    const hint = `run it on ${nameOf(plan, id)}, or try again in a moment`
+    const hint = `run the command on ${nameOf(plan, id)}, or try again in a moment`
     return {
-      message: `${nameOf(plan, id)} knows plan ${reply.plan.index}, but this node only ${index}`,
+      message: `${nameOf(plan, id)} has a newer cluster state (plan ${reply.plan.index}) than this node (plan ${index})`,
       hint,
     }
   }
@@ -337,7 +343,7 @@ function recoverError(
     if (leader === null || why !== null) continue
     const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
     return {
-      message: `there is nothing to recover: ${nameOf(plan, leader)} leads${by}`,
+      message: `there is nothing to recover: ${nameOf(plan, leader)} is the leader${by}`,
       hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
     }
   }
@@ -427,18 +433,24 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   if (!mayGo) return no(blocked.message, blocked.hint)
   const target = draft ?? fromOthers(step, next)
   if (target === null || target.era.start.base.plan.era !== generationOf(state))
-    return no('there is no such proposal here', 'run `muster recover --dry-run` again')
+    return no(
+      'this node does not know the recovery proposal that you confirmed',
+      'run `muster recover --dry-run` again',
+    )
   const known = certifiedOf(state)?.index ?? 0
   if (known > target.era.start.base.index && !isBegun)
-    return no(`this node has a newer plan now: ${known}`, 'run `muster recover --dry-run` again')
+    return no(
+      `the recovery proposal is outdated, because the cluster state has changed (now plan ${known})`,
+      'run `muster recover --dry-run` again',
+    )
   if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no('there is a leader now: there is nothing to recover', 'see `muster status`')
   const said: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
   const proof = proofOf(crypto, id, said)
   if (operator !== null && proof !== 'operator')
     return no(
-      'no operator of this cluster signed this',
-      'sign it with a key listed in the cluster’s `operators`',
+      'no operator of this cluster signed this recovery',
+      'sign the command with a key listed in the cluster’s `operators`',
     )
   if (proof === 'operator') return begin(step, said, target.root)
   const { survivors } = said.start
@@ -469,8 +481,8 @@ function begin(step: Step, era: ClusterGeneration, root: GenerationRoot): Comman
   log(step, 'warn', 'era.begun', { era: root.id })
   const isIn = memberOf(root.first.plan, state.id) !== undefined
   const message = isIn
-    ? `cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
-    : `cluster generation ${root.id.slice(0, 12)} has begun, but this node is not a member of it`
+    ? `the cluster is recovered: cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
+    : `the cluster was recovered as generation ${root.id.slice(0, 12)}, but this node is not a member of it`
   return yes(message, isIn ? 'see `muster status`' : 'run `muster reset` here to let it join as a new node')
 }
 

@@ -49,8 +49,8 @@ export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
     {
       code: 'release.below-level',
       severity: 'warning',
-      message: `muster on ${joinNames(names)} is too old for this cluster’s format level ${clusterLevel(state)}, and takes no part`,
-      hint: 'update muster there, or boot the system that has the newer one; the machine then takes part by itself',
+      message: `muster on ${joinNames(names)} is too old for this cluster’s format level ${clusterLevel(state)}, and cannot take part in the cluster`,
+      hint: 'update muster there, or boot the OS image with the newer muster; the machine then rejoins automatically',
     },
   ]
 }

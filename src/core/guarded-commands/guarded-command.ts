@@ -104,7 +104,7 @@ export function tickGuardedCommand(step: Step): void {
   if (errand.asking !== null && !holds)
     answerPending(
       step,
-      no('the lock was taken from this node', 'see `muster history`, and run the command again'),
+      no('this node no longer holds the disruption lock', 'see `muster history`, and run the command again'),
     )
   if (!holds) {
     errand.wanted = null
@@ -155,7 +155,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
   if (asking !== null)
     answerPending(
       step,
-      no(noPermitReason(state), 'wait, then try again; `muster run` does so by itself', true),
+      no(noPermitReason(state), 'wait, then try again; `muster run` retries automatically', true),
     )
   const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
   const isImpossible = asking === null && verdictOn(state, attempt) !== null
@@ -175,10 +175,11 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
 function noPermitReason(state: NodeState): string {
   const plan = planOf(state)
   if (awaitsBaseline(state)) return TAKING_BASELINE
-  if (state.os.facts?.armed != null) return 'this machine first has to disarm an image that would boot next'
+  if (state.os.facts?.armed != null)
+    return 'this machine must first cancel the pending boot into another OS image'
   const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
-  return `a majority of the servers must permit it; no permit yet from ${names.join(', ')}`
+  return `a majority of the servers must permit the command; no permit yet from ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {

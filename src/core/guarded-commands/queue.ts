@@ -53,7 +53,7 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
   if (act !== null)
     return {
       ...waitError(holderText(state, plan, act, now)),
-      hint: `wait until it ends; if it never will, run \`muster lock break ${act.attempt}\``,
+      hint: `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act.attempt}\``,
     }
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
@@ -78,7 +78,9 @@ function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Mill
 
 function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
   const [first] = errands.keys()
-  return first === undefined || first === node ? null : waitError(`${nameOf(plan, first)} asked first`)
+  return first === undefined || first === node
+    ? null
+    : waitError(`${nameOf(plan, first)} asked first for the disruption lock`)
 }
 
 /**

@@ -22,7 +22,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
     if (newer === undefined) return null
     return {
       fault: `${version} is older than ${newer}, which the cluster runs`,
-      hint: `keep the newer version; or add ${DOWNGRADE_FLAG} if you mean to go back`,
+      hint: `keep the newer version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
   const now = current.version ?? running[0] ?? 'the one that runs'
@@ -31,14 +31,14 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
       !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
     if (!artefacts.some(isChanged)) return null
     return {
-      fault: `distribution.download names another binary, and no distribution.version says that it is not older than ${now}`,
-      hint: `set its version too; or add ${DOWNGRADE_FLAG} if you mean to go back`,
+      fault: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
+      hint: `set its version too; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
   if (current.version === null && current.artefacts.length === 0) return null
   return {
     fault: `without distribution.version and distribution.download each machine runs the binary that it came with, which may be older than ${now}`,
-    hint: `keep these keys; or add ${DOWNGRADE_FLAG} if you mean it`,
+    hint: `keep these keys; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
   }
 }
 

@@ -57,7 +57,7 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { replaceAfterMs } = plan.settings
   const names = down.map(({ name }) => name).join(', ')
   if (replaceAfterMs === 0) {
-    const hint = 'bring it back, or remove it with `muster node remove` and promote another node'
+    const hint = 'bring the server back, or remove it with `muster node remove` and promote another node'
     return [
       problem('server.not-replaced', `${names}: lost servers are not replaced (replace_after is 0)`, hint),
     ]
@@ -68,7 +68,13 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
     agent === undefined
       ? 'add a machine that can take its place'
       : `make another node a spare: \`muster node approve ${agent.name} --server\``
-  return [problem('server.no-spare', `there is no spare to replace ${names}`, `bring it back, or ${spare}`)]
+  return [
+    problem(
+      'server.no-spare',
+      `there is no spare machine to replace ${names}`,
+      `bring the server back, or ${spare}`,
+    ),
+  ]
 }
 
 /** Explains why replacing an unreachable server takes longer than `replace_after`. */
@@ -82,7 +88,7 @@ function delayedReplacement(plan: Plan, names: string): HostProblem[] {
       code: 'server.waited-for',
       severity: 'info',
       message: `${names} will be replaced after ${text} at the earliest, because servers that were replaced before came back`,
-      hint: 'if it is lost for good, run `muster node remove NAME`: another one then replaces it at once',
+      hint: 'if the server is permanently lost, run `muster node remove NAME`: another machine then replaces it at once',
     },
   ]
 }
@@ -140,7 +146,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [
     problem(
       'act.long',
-      `disruption lock ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has been held for ${minutes} minutes, and everything else waits for it`,
+      `disruption lock ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
       `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster lock break ${act.attempt}\``,
     ),
   ]
@@ -171,7 +177,7 @@ const unreachableHolder = (
 ): HostProblem =>
   problem(
     'act.ghost',
-    `${holder} has held disruption lock ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: everything else waits for it`,
+    `${holder} has held disruption lock ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
     breakLockHint(holder, attempt),
   )
 
@@ -207,7 +213,7 @@ function exposedSecrets(plan: Plan): HostProblem[] {
         ...problem(
           'secrets.exposed',
           `${exposed.map(({ name }) => name).join(', ')} had the certificate authorities of ${distribution} when revoked, and may have copied them; all tokens have been rotated since`,
-          'if that is a risk, create a new cluster and move to it: only a new cluster has new authorities',
+          'if that is a risk, create a new cluster and migrate your apps: muster cannot replace the certificate authorities',
         ),
         severity: 'info',
       },
@@ -217,7 +223,7 @@ function exposedSecrets(plan: Plan): HostProblem[] {
     problem(
       'secrets.exposed',
       `${exposed.map(({ name }) => name).join(', ')} had the servers’ secrets when revoked, and may have copied them`,
-      'run `muster token rotate`; only a new cluster has another certificate authority',
+      'run `muster token rotate`; to replace the certificate authority too, create a new cluster',
     ),
   ]
 }

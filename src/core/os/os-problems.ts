@@ -50,8 +50,8 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
       {
         code,
         severity: 'info',
-        message: `the datastore will be restored from the snapshot ${restore.name} once ${holder} boots ${osTargetText(os)}; it works until then`,
-        hint: `${steerText(plan, 'abort')} leaves it as it is`,
+        message: `the datastore will be restored from the snapshot ${restore.name} once ${holder} boots ${osTargetText(os)}; the current datastore works until then`,
+        hint: `${steerText(plan, 'abort')} cancels the restore`,
       },
     ]
   if (snapshotToTake(plan) !== null)
@@ -60,7 +60,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         code,
         severity: 'warning',
         message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: until then nothing can be changed in Kubernetes`,
-        hint: `\`muster status\` on ${holder} says what delays it; ${steerText(plan, 'abort')} goes on with another server’s data`,
+        hint: `\`muster status\` on ${holder} shows what delays the restore; ${steerText(plan, 'abort')} cancels it and uses another server’s data`,
       },
     ]
   const left = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
@@ -69,8 +69,8 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
     {
       code,
       severity: 'info',
-      message: `${left.join(', ')} serve${left.length === 1 ? 's' : ''} no datastore until ${left.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)} too`,
-      hint: 'they follow by themselves, one after another: see `muster rollout status`',
+      message: `${left.join(', ')} cannot rejoin the restored datastore until ${left.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)}`,
+      hint: 'the servers roll back automatically, one after another: see `muster rollout status`',
     },
   ]
 }
@@ -84,7 +84,7 @@ function unprepared({ os: { facts } }: NodeState, plan: Plan): HostProblem[] {
       code: 'os.not-staged',
       severity: 'error',
       message: problem,
-      hint: 'fix that here, or run `muster upgrade` with another image; the running system is not changed',
+      hint: 'fix the cause, or run `muster upgrade` with another image; the running system is not changed',
     },
   ]
 }
@@ -101,8 +101,8 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
       message: `a check in os.health fails: ${facts.failedCheck}`,
       hint:
         facts.trial === null
-          ? 'fix what it checks, or correct os.health; until then rollouts do not count this machine as done'
-          : 'fix what it checks before the rollout’s deadline, or this machine goes back to its previous image',
+          ? 'fix the cause of the failure, or correct os.health; until then rollouts do not count this machine as done'
+          : 'fix the cause of the failure before the rollout’s deadline, or this machine goes back to its previous image',
     })
   }
   // A failed upgrade is no longer a problem once the whole cluster is rolling back.
@@ -128,8 +128,8 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `an image is still on trial here, although its rollout step is over: ${isRejected ? 'it has been rejected' : 'it is kept if it proves healthy'}`,
-      hint: 'if it is not kept, reboot this machine while the other servers are healthy: then it boots the previous image',
+      message: `this machine still runs an unconfirmed OS image, although its rollout step is over: ${isRejected ? 'it has been rejected' : 'it is kept if it proves healthy'}`,
+      hint: 'if the image is rejected, reboot this machine while the other servers are healthy: then it boots the previous image',
     },
   ]
 }
@@ -147,7 +147,7 @@ function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): 
       code: 'os.kept-on-trial',
       severity: 'warning',
       message: `${osTargetText(os)} is not healthy on this machine after its trial, but the cluster may need this server until ${others} ${unwell.length === 1 ? 'is' : 'are'} healthy and reachable`,
-      hint: 'bring them back, and this server returns to its previous image by itself; `reboot` here does that at once, but may stop Kubernetes in the whole cluster meanwhile',
+      hint: 'bring the other servers back, and this server returns to its previous image by itself; `reboot` here does that at once, but may stop Kubernetes in the whole cluster meanwhile',
     },
   ]
 }

@@ -50,9 +50,12 @@ export function backupError(plan: Plan, node: NodeId): { fault: string; hint: st
   if (settings.distribution === 'none')
     return { fault: 'this cluster has no datastore', hint: 'there is nothing to restore' }
   if (settings.k3s?.external === true)
-    return { fault: 'the datastore is outside the cluster', hint: 'restore it there, with its own tools' }
+    return {
+      fault: 'the datastore is outside the cluster',
+      hint: 'restore the external datastore with its own tools',
+    }
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan) || plan.os?.restore != null)
-    return { fault: 'a rollout is under way', hint: 'let it finish: see `muster rollout status`' }
+    return { fault: 'a rollout is under way', hint: 'let the rollout finish: see `muster rollout status`' }
   if (datastore.clusterId === null && datastore.remains === null)
     return {
       fault: 'there is no datastore yet that the backup could replace',

@@ -14,7 +14,7 @@ export function authorityError(
     const servers = plan.voters.map((voter) => nameOf(plan, voter)).join(', ')
     return {
       message: 'the command was not given on a server',
-      hint: `run it on a server (${servers}), or sign it with an operator key`,
+      hint: `run the command on a server (${servers}), or sign it with an operator key`,
     }
   }
   const isAuthorised =
@@ -24,6 +24,6 @@ export function authorityError(
   if (isAuthorised) return null
   return {
     message: 'no operator of this cluster signed the command',
-    hint: 'sign it with a key listed in the cluster’s `operators`',
+    hint: 'sign the command with a key listed in the cluster’s `operators`',
   }
 }

@@ -162,7 +162,7 @@ export function stepError(before: string, wanted: string): string | null {
   if (step > 1)
     return `${wanted} skips a minor version: upgrade from ${before} to ${from.major}.${from.minor + 1} first`
   if (step < 0)
-    return `${wanted} is an older minor version than ${before}: going back takes a snapshot from before`
+    return `${wanted} is an older minor version than ${before}: a downgrade requires restoring an earlier snapshot`
   return null
 }
 

@@ -63,7 +63,7 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
   const without = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
   if (without > 0)
-    notes.push(`${without} of ${members.length} machines have no A/B slots, and stay as they are`)
+    notes.push(`${without} of ${members.length} machines have no A/B slots, and are not upgraded`)
   const isWell = (id: NodeId): boolean => isReady(view, plan, id)
   if (act !== null)
     notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)

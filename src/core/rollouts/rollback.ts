@@ -26,7 +26,7 @@ export function rollbackError(view: StateAt, plan: Plan): { fault: string; hint:
   if (error === null || errors.includes(null)) return null
   return {
     fault: `the previous image may not be able to read the datastore: ${error}`,
-    hint: `use \`muster upgrade\` with an image that works and has no older version of Kubernetes than now; or, if you know that the previous image can read the datastore, add --keep-datastore${restoreText(plan, os)}`,
+    hint: `use \`muster upgrade\` with a working image that has the same or a newer Kubernetes version; or, if you know that the previous image can read the datastore, add --keep-datastore${restoreText(plan, os)}`,
   }
 }
 
@@ -40,15 +40,15 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: s
   if (plan.settings.distribution === 'k0s')
     return {
       fault: 'with k0s, a rollback cannot restore the datastore’s snapshot',
-      hint: 'roll back without it, with --keep-datastore; `muster snapshot restore` restores only the datastore',
+      hint: 'roll back without the snapshot, with --keep-datastore; `muster snapshot restore` restores only the datastore',
     }
   if (holder !== null && !isAlive(state, holder, now))
     return {
       fault: `${nameOf(plan, holder)} has the snapshot, but is unreachable`,
-      hint: 'bring it back first',
+      hint: 'bring that server back first',
     }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
-  const hint = 'make it an agent first, with `muster node demote`'
+  const hint = 'make that server an agent first, with `muster node demote`'
   for (const { id, name } of servers) {
     const reported = factsOf(state, id)?.os ?? null
     const why =

@@ -23,7 +23,7 @@ export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSet
 const SKIPPED_VERSION_HINT =
   'upgrade to the version in between first; `muster status` shows what each machine runs'
 const DOWNGRADE_HINT =
-  'an older minor version may not be able to read what the newer one wrote. Go forward instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
+  'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
 
 /**
  * Returns the preinstalled version that settings without a version would revert to. It is known only while some
@@ -84,7 +84,7 @@ function bootstrapError(
   if (flag === undefined || now === undefined) return null
   const [is, wanted] = [now.server.args, server.args].map((args) => bootstrapValue(args, flag))
   return {
-    fault: `k3s accepts --${flag} only when a cluster is created: here it is ${is}, and cannot become ${wanted}`,
-    hint: `leave it as it is, or create a new cluster with the new value, and move to it`,
+    fault: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
+    hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,
   }
 }

@@ -322,7 +322,7 @@ const rolloutDoneEvent = (
   at,
   event: 'rollout.done',
   severity: 'info',
-  message: `${command === undefined ? `the rollout of ${kind === 'os' ? 'the operating system' : 'new settings'}` : 'the command on every machine'} is complete${target === null ? '' : `: ${target}`}`,
+  message: `${command === undefined ? `the rollout of ${kind === 'os' ? 'the operating system' : 'new settings'} is complete` : 'the command has finished on all machines'}${target === null ? '' : `: ${target}`}`,
   hint: '',
   isShared: true,
 })

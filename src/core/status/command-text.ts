@@ -11,7 +11,7 @@ import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
 const ROLLOUT_TEXTS = {
   pause: 'the rollout is paused',
   resume: 'the rollout continues',
-  abort: 'no other machine gets the image',
+  abort: 'the rollout is aborted: no other machine gets the image',
   rollback: 'every machine rolls back, one after another',
   limit: 'the rollout continues with the new limits',
 } as const
@@ -64,7 +64,7 @@ export function doneText(
     case 'act-run':
       return `${id} holds lock ${plan.acts + 1}`
     case 'run-all':
-      return `every machine runs it, one after another: ${shownCommand(command.words)}`
+      return `every machine runs the command, one after another: ${shownCommand(command.words)}`
     case 'config': {
       const { distribution, k3s } = plan.settings
       const version = command.settings.k3s?.version ?? null

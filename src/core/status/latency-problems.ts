@@ -35,7 +35,7 @@ export function farFounders(state: NodeState, founders: readonly NodeRecord[]): 
     {
       code: 'founding.far',
       severity: 'info',
-      message: `far from this machine: ${joinNames(far.map(({ name, ms }) => `${name} (${ms} ms)`))}`,
+      message: `high latency from this machine to: ${joinNames(far.map(({ name, ms }) => `${name} (${ms} ms)`))}`,
       hint: 'nothing needs to be done: machines near each other become the servers, if there are enough; to change that, set `server_preference` in a machine’s configuration',
     },
   ]
@@ -44,7 +44,7 @@ export function farFounders(state: NodeState, founders: readonly NodeRecord[]): 
 const farServers = (plan: Plan, { between: [a, b], ms }: LatencyBetween): HostProblem => ({
   code: 'servers.far',
   severity: 'info',
-  message: `the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} are ${ms} ms apart: each write of Kubernetes may take that long`,
+  message: `the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} are ${ms} ms apart: each write to Kubernetes may take that long`,
   hint: 'nothing needs to be done; for faster writes use servers near each other: `muster node promote` a near machine, then `muster node demote` the far one',
 })
 
@@ -55,7 +55,7 @@ function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {
   return {
     code: 'spares.far',
     severity: 'info',
-    message: `far from the servers: ${joinNames(names)}`,
+    message: `these spare machines have a high latency to the servers: ${joinNames(names)}`,
     hint: 'nothing needs to be done: they become servers only if no nearer machine can, or by `muster node promote`',
   }
 }
@@ -65,5 +65,5 @@ export function latencyText(state: NodeState, plan: Plan, id: NodeId): string {
   const most = longestLatency(latenciesFrom(state, id, plan.voters).filter(isTooFar))
   return most === null
     ? ''
-    : `; it is ${most.ms} ms from ${nameOf(plan, most.between[1])}, and each write of Kubernetes may take that long`
+    : `; it is ${most.ms} ms from ${nameOf(plan, most.between[1])}, and each write to Kubernetes may take that long`
 }

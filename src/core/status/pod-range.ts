@@ -31,7 +31,7 @@ export function podRangeProblems({
       code: 'members.pods-range',
       severity: 'warning',
       message: `there are ${members.length} machines, and the pod range has room for ${room}: any more machines can run no pods`,
-      hint: 'for more, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
+      hint: 'for more machines, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
     },
   ]
 }

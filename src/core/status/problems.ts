@@ -104,7 +104,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'state.no-fingerprint',
       severity: 'info',
       message: 'this machine has no unique ID, so a copy of its disk could not be recognised',
-      hint: 'give it a DMI product UUID or /etc/machine-id',
+      hint: 'give the machine a DMI product UUID or /etc/machine-id',
     })
   }
   const others = conflictingGeneses(state, now)
@@ -133,11 +133,11 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
 function asideText({ settings }: NodeState, where: 'here' | 'there'): string {
   switch (settings.cluster.distribution) {
     case 'k3s':
-      return `if nobody needs it, run \`systemctl disable --now k3s; mv /var/lib/rancher/k3s/server /var/lib/rancher/k3s/server.old\` ${where}`
+      return `if nobody needs the data, run \`systemctl disable --now k3s; mv /var/lib/rancher/k3s/server /var/lib/rancher/k3s/server.old\` ${where}`
     case 'k0s':
-      return `if nobody needs it, run \`systemctl disable --now k0scontroller; mv /var/lib/k0s /var/lib/k0s.old\` ${where}`
+      return `if nobody needs the data, run \`systemctl disable --now k0scontroller; mv /var/lib/k0s /var/lib/k0s.old\` ${where}`
     default:
-      return `if nobody needs it, run \`muster reset\` ${where}, which moves it aside`
+      return `if nobody needs the data, run \`muster reset\` ${where}, which moves it aside`
   }
 }
 
@@ -207,7 +207,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'genesis.not-given',
       severity: 'warning',
-      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms it: this node does not wait for it`,
+      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms it: this node does not wait for that cluster`,
       hint: 'if there is such a cluster, allow TCP between its machines and this one; if not, check who has the token',
     })
   }
@@ -293,7 +293,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
     // If a majority of servers is reachable, an election should finish within seconds.
     const isElecting = isIn && plan.voters.length - silent.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
-    const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
+    const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',

@@ -75,8 +75,8 @@ function notifyOutdatedPeers(step: Step): void {
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
   const problem = {
     code: 'release.below-level',
-    message: `the cluster has format level ${levelOf(planOf(state))}, and the muster that shows this is too old for it`,
-    hint: 'nothing is wrong; update muster on the machine that shows this, or boot its newer system',
+    message: `the cluster has format level ${levelOf(planOf(state))}, and the muster on the reporting machine is too old for that level`,
+    hint: 'update muster on the machine that reports this problem, or boot its newer system',
   }
   sendAll(step, older, { kind: 'trouble', problem })
 }

@@ -49,7 +49,7 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   if (arch !== 'x64' && arch !== 'arm64')
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
-      `the system is for machines of ${arch ?? 'an unknown kind'}`,
+      `the OS image has an unsupported architecture: ${arch ?? 'an unknown kind'}`,
       'use a system for x86-64 or arm64',
     )
   const copies = await mkdtemp(join(work, 'boot-'))

@@ -90,13 +90,13 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
-        `this computer lacks ${program}, to read a disk image`,
+        `this computer lacks ${program}, which is needed to read a disk image`,
         'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
       )
   const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
   const system = await findInode(state, SYSTEM_IN_STATE)
   if (system?.type !== 'regular')
-    throw fileError(`the disk image ${path} has no system`, SUPPORTED_FORMATS_HINT)
+    throw fileError(`the disk image ${path} contains no operating system`, SUPPORTED_FORMATS_HINT)
   return async function* () {
     const options = { buffer: false, reject: false, stdin: 'ignore', stderr: 'ignore' } as const
     const debugfs = execa('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state], options)
@@ -127,7 +127,10 @@ function unreadable(name: string, error: unknown): Error {
   if (errorCode(error) === 'ENOENT') return fileError(`${name} does not exist`, SUPPORTED_FORMATS_HINT)
   if (errorCode(error) === 'EACCES')
     return fileError(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
-  return fileError(`${name} cannot be read: ${errorText(error)}`, 'it may be damaged: make or copy it again')
+  return fileError(
+    `${name} cannot be read: ${errorText(error)}`,
+    'the file may be damaged: build or copy it again',
+  )
 }
 
 export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {

@@ -46,11 +46,11 @@ export async function refuseUnfitSystem(
     if (await has(path))
       throw unusableImage(
         `it has ${what} in ${path}, which all machines would share`,
-        `remove them when you build the image`,
+        `remove those files when you build the image`,
       )
   }
   if (!isKairos && !(await has('/etc/initramfs-tools/scripts/slots'))) {
-    const how = `build it as ${EXAMPLE} does, or from a Kairos image`
+    const how = `build the image as ${EXAMPLE} does, or from a Kairos image`
     throw unusableImage('its initrd does not mount slots, so it would not find its root file system', how)
   }
   if (!(await has('/usr/bin/muster'))) {
@@ -79,7 +79,7 @@ export async function refuseUnfitSystem(
     const why = `the configuration names ${path}, and machines would not find that file`
     throw unusableImage(
       why,
-      `put it into the image, but not into ${PERSISTENT_MOUNT}, where the machine’s own partition hides it`,
+      `put the file into the image, but not into ${PERSISTENT_MOUNT}, where the machine’s own partition hides it`,
     )
   }
   // Only warn, because a shared initiator name affects only iSCSI users.

@@ -72,7 +72,7 @@ export async function runDiskTool(
     ? new DiskError(
         'MUSTER_E_DISK_SPACE',
         `${tool}: ${output}`,
-        'make room there, or choose another location with --output',
+        'free up disk space, or choose another location with --output',
       )
     : new DiskError(
         'MUSTER_E_DISK_FILE',

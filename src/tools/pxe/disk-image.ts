@@ -51,7 +51,7 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
   const at = begins.get('state')
   const state = at === undefined ? null : await readSuperblock(path, at)
   if (table === null || state?.label !== 'COS_STATE')
-    throw notADisk(`${path} is not a disk image for machines`)
+    throw notADisk(`${path} is not a disk image that muster built`)
   // The backup GPT occupies the last 33 sectors.
   const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
   return {

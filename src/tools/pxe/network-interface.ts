@@ -40,12 +40,12 @@ export function chooseInterface(name: string | null): BootInterface {
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
       'no network interface of this computer has an IPv4 address',
-      'connect it to the machines by cable. On a separate switch: `ip address add 192.0.2.1/24 dev INTERFACE`',
+      'connect this computer to the machines by cable. On a separate switch: `ip address add 192.0.2.1/24 dev INTERFACE`',
     )
   throw new ServeError(
     'MUSTER_E_SERVE_CARD',
     `it is not clear which network interface is connected to the machines: ${known}`,
-    'name it with --interface',
+    'name the interface with --interface',
   )
 }
 

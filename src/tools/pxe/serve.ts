@@ -179,7 +179,7 @@ async function checkDhcp(
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
       `${card.name} has a DHCP server already, ${server}: two of them would disturb the whole network`,
-      'leave out --dhcp: muster works alongside that one; or connect the machines to a separate switch',
+      'leave out --dhcp: muster works alongside the existing DHCP server; or connect the machines to a separate switch',
     )
   if (!isDhcp && server === null)
     onStep(

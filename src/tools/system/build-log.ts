@@ -66,7 +66,7 @@ export class BuildLog {
     const denied = first(/^unshare: .*|^.*mounted with noexec or nodev.*/m)
     if (denied !== undefined)
       return [
-        `a system cannot be built here: ${denied}`,
+        `an OS image cannot be built on this computer: ${denied}`,
         'a container must be privileged for this, and TMPDIR (else /var/tmp) must not be mounted with noexec or nodev',
       ]
     const unsigned = first(/^.*(NO_PUBKEY|Missing key|is not signed).*/m)

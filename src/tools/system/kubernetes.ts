@@ -45,7 +45,7 @@ export async function kubernetesFor(
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `distribution.download names no ${kind} for ${arch}`,
-      'add it there, or build for another architecture with --arch',
+      'add a download for that architecture, or build for another architecture with --arch',
     )
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind

@@ -41,7 +41,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
       `this installation of muster lacks the image build scripts: there is no config/debian in ${root}`,
-      'install its Debian package or its tarball, and use that',
+      'install muster from its Debian package or tarball, and run the command again',
     )
   const script = join(root, 'scripts/bundle.ts')
   if (existsSync(script)) {

@@ -34,7 +34,7 @@ describe('the machine’s part of a cloud-config', () => {
   })
 
   it.each([
-    ['stages: {}', 'stages: cannot work in muster’s image; it is for Kairos'],
+    ['stages: {}', 'stages: cannot work in muster’s image; this key is for Kairos'],
     ['users: {anna: {}}', 'users: must be a list'],
     ['users: [{groups: [admin]}]', 'users.0.name: is missing'],
     ['ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],

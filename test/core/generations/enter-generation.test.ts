@@ -119,7 +119,9 @@ describe('an era that a survivor asks for', () => {
       return id
     })
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
-    expect(answerTo(stage, left, first).message).toBe('there is no such proposal here')
+    expect(answerTo(stage, left, first).message).toBe(
+      'this node does not know the recovery proposal that you confirmed',
+    )
     expect(answerTo(stage, left, second)).toMatchObject({ ok: true })
     expect(generationIn(left)).toBe(second)
   })

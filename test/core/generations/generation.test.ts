@@ -249,7 +249,7 @@ describe('a survey', () => {
     for (const actor of stage.actors) {
       const { proposal, refused, nodes } = survey(stage, actor)
       expect(proposal).toBeNull()
-      expect(refused?.message).toMatch(voters.includes(actor.id) ? /leads/ : /not a server/)
+      expect(refused?.message).toMatch(voters.includes(actor.id) ? /is the leader/ : /not a server/)
       expect(nodes.filter(({ answers }) => answers)).toHaveLength(4)
     }
   })

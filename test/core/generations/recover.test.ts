@@ -67,14 +67,18 @@ describe('a survey', () => {
     expect(asked()).toBe(1)
     expect(answers()).toHaveLength(1)
     stage.pass(4_000)
-    expect(answers()[1]?.refused?.message).toBe(`host-1 knows plan ${index + 3}, but this node only ${index}`)
+    expect(answers()[1]?.refused?.message).toBe(
+      `host-1 has a newer cluster state (plan ${index + 3}) than this node (plan ${index})`,
+    )
   })
 
   test('proposes nothing while a server is connected and does not answer, unless it is being taken out', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const found = () => survey(stage, left, null, [[other, { era: ELSEWHERE }]])
-    expect(found().refused?.message).toBe('no answer from host-1, although connected')
+    expect(found().refused?.message).toBe(
+      'cannot recover yet: these servers are still connected, but did not report their state: host-1',
+    )
     amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
@@ -86,7 +90,7 @@ describe('a survey', () => {
       survey(stage, left, null, [[other, word]])
     for (const blocked of [null, 'recalling'])
       expect(found({ blocked }).refused?.message).toContain('a majority of the servers answers')
-    expect(found({ leader: other.id }).refused?.message).toContain('host-1 leads')
+    expect(found({ leader: other.id }).refused?.message).toContain('host-1 is the leader')
     const old = proposed(found({ blocked: 'state.restored', leader: other.id }))
     expect([...old.survivors].sort()).toEqual(['host-0', 'host-1'])
     expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
@@ -126,7 +130,7 @@ describe('a survey', () => {
     })
     expect(proposed(survey(stage, left, null, [[agent, newer]])).plan.index).toBe(index)
     const led = survey(stage, left, null, [[agent, { leader: gone[1].id }]])
-    expect(led.refused?.message).toBe('there is nothing to recover: host-2 leads, says host-1')
+    expect(led.refused?.message).toBe('there is nothing to recover: host-2 is the leader, says host-1')
   })
 
   test('says why no era can begin here', async () => {
@@ -176,7 +180,7 @@ describe('the datastore', () => {
     find(stage, left, { healthy: false })
     expect(proposed(found())).toMatchObject({ kind: 'new', source: 'host-0' })
     settings(EXTERNAL)
-    expect(found().refused?.message).toContain('host-1 leads')
+    expect(found().refused?.message).toContain('host-1 is the leader')
   })
 
   test('begins anew from the best data, or from that of whom a person names', async () => {
@@ -190,12 +194,16 @@ describe('the datastore', () => {
     expect(best.source).toBe('host-1')
     expect(best.consequences.join()).toContain('data on host-0 is moved aside')
     expect(proposed(found('host-0')).source).toBe('host-0')
-    expect(found('host-2').refused).toMatchObject({ hint: 'servers that have some: host-1, host-0' })
+    expect(found('host-2').refused).toMatchObject({
+      hint: 'servers that have datastore data: host-1, host-0',
+    })
     const alone = proposed(survey(stage, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
     datastore({ members: [left.id] })
     find(stage, left)
-    expect(survey(stage, left, 'host-0').refused?.message).toBe('the datastore works, and continues as it is')
+    expect(survey(stage, left, 'host-0').refused?.message).toBe(
+      '--from does not apply: the datastore works, and does not need to be rebuilt',
+    )
   })
 
   test('passes to the other servers that have it, the best first', async () => {
@@ -295,10 +303,12 @@ describe('a person’s word', () => {
     const { durable, root } = left.state
     const certified = planIn(left)
     left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
-    expect(said()).toBe(`this node has a newer plan now: ${certified.index + 1}`)
+    expect(said()).toBe(
+      `the recovery proposal is outdated, because the cluster state has changed (now plan ${certified.index + 1})`,
+    )
     left.state.durable = durable
     left.state.root = root && { ...root, id: ELSEWHERE }
-    expect(said()).toBe('there is no such proposal here')
+    expect(said()).toBe('this node does not know the recovery proposal that you confirmed')
     left.state.root = root
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(said()).toContain('runs with this node’s identity')

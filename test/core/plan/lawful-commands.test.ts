@@ -105,9 +105,9 @@ describe('a command', () => {
     const beside = (commands: Plan['commands']): Plan | string => obey({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
     for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
-      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`given at plan ${index}`)
+      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued at plan index ${index}`)
     const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
-    expect(beside(others(AT))).toBe('too many commands came in a short time')
+    expect(beside(others(AT))).toBe('the cluster received too many commands in a short time')
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
   })
 
@@ -252,7 +252,7 @@ describe('what a person sets', () => {
     const { plan } = here
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
-    expect(configured(plan, { k3s: null })).toContain('a cluster with Kubernetes needs Kubernetes’ settings')
+    expect(configured(plan, { k3s: null })).toContain('Kubernetes settings are required with k3s or k0s')
     expect(configured(plan, { maxNodes: 4 })).toBe('the cluster already has 5 nodes')
     expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
       rollout: plan.rollout,
@@ -282,7 +282,9 @@ describe('what a person sets', () => {
     )
     const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
     expect(obey(plan, rotate)).toMatchObject({ agentGeneration: 1 })
-    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe('the servers have changed meanwhile')
+    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe(
+      'the servers have changed since the command was issued',
+    )
     expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe('a rollout is under way')
     const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
     expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')

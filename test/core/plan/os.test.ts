@@ -400,7 +400,7 @@ describe('who asks first what would become of an upgrade', () => {
     stage.switchOff(server)
     stage.pass(15_000)
     const name = server.claim.name
-    const slotless = '1 of 5 machines have no A/B slots, and stay as they are'
+    const slotless = '1 of 5 machines have no A/B slots, and are not upgraded'
     expect(ask(stage).message).toBe(`${slotless}; no server reboots as long as this is not healthy: ${name}`)
     expect(ask(stage, { acceptDowntime: true }).message).toBe(slotless)
   })

@@ -51,7 +51,7 @@ describe('what the hint says ends', () => {
     const hint = () => found(stage, leaderOf(stage), 'server.no-spare')?.hint
     stage.switchOff(lost)
     stage.until(() => hint() !== undefined)
-    expect(hint()).toBe('bring it back, or add a machine that can take its place')
+    expect(hint()).toBe('bring the server back, or add a machine that can take its place')
     stage.switchOn(stage.actor(3))
     stage.until(() => hint()?.includes('approve host-3') === true)
     expect(follow(stage, hint() ?? '')).toMatchObject({

@@ -97,7 +97,7 @@ describe('muster dashboard', () => {
     const image = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
     const path = `${home}do/upgrade?${new URLSearchParams({ image, named: 'v2', canary: '1' })}`
     expect(await read(path)).toMatch(
-      /v2 goes to every machine .* rack-4 \(agent\): unknown → v2 then it waits/,
+      /v2 goes to every machine .* rack-4 \(agent\): unknown → v2 then the rollout waits/,
     )
     expect(lab().daemon.orders.map(({ command }) => command)).toMatchObject([
       { verb: 'upgrade', dryRun: true },

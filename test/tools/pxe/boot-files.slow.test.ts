@@ -64,5 +64,5 @@ it.each([
 
 it('a system for another kind of processor is refused', async () => {
   const riscv = program('kernel').fill(Buffer.from([0x64, 0x50]), 0x84, 0x86)
-  await expect(programsOf({ [KERNEL]: riscv })).rejects.toThrow('for machines of riscv64')
+  await expect(programsOf({ [KERNEL]: riscv })).rejects.toThrow('unsupported architecture: riscv64')
 })

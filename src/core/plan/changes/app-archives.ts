@@ -12,13 +12,13 @@ export function changeArchives(
   if (settings.k3s === null)
     return refusal(
       `the distribution is ${settings.distribution}, which runs no containers`,
-      'create a cluster with k3s or k0s for them',
+      'create a cluster with k3s or k0s to run apps',
     )
   const staying = archives.filter((one) => one.app !== app || ![...drop, add?.sha256].includes(one.sha256))
   const changed = add === null ? staying : [...staying, { ...add, app }]
   if (appArchivesSchema.safeParse(changed).success) return { archives: changed }
   return refusal(
-    'the cluster has no room for the names of more images',
-    'remove an app that has some, or take images from a registry',
+    'the cluster’s list of uploaded app images is full',
+    'remove an app that has uploaded images, or pull images from a registry',
   )
 }

@@ -24,19 +24,23 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
   if (errand !== undefined && !isAgain)
     return {
       fault: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
-      hint: '`muster rollout status` shows how far it is; `muster rollout abort` cancels it',
+      hint: '`muster rollout status` shows the command’s progress; `muster rollout abort` cancels it',
       later: errand.state === 'running',
     }
   if (settingsUnderWay(plan) !== null)
     return {
       fault: 'a rollout of new settings is under way',
-      hint: 'let it finish: see `muster rollout status`',
+      hint: 'let the rollout finish: see `muster rollout status`',
       later: true,
     }
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
   return tooFew === null || acceptDowntime
     ? null
-    : { fault: tooFew, hint: 'accept that with --accept-downtime, or add servers first', later: false }
+    : {
+        fault: tooFew,
+        hint: 'accept the downtime with --accept-downtime, or add servers first',
+        later: false,
+      }
 }
 
 const isSame = (a: readonly string[], b: readonly string[]): boolean => commandText(a) === commandText(b)

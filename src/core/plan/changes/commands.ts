@@ -94,13 +94,16 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
     return refusal('this command was already carried out', 'see `muster history`')
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
     return refusal(
-      `the command was given at plan ${ordered.index}, but the plan is now at ${at}`,
-      'check the cluster again, then repeat the command',
+      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, and the index is now ${at}`,
+      'check `muster status`, then repeat the command',
     )
   }
   const lately = plan.commands.filter((known) => at <= known.index + COMMAND_WINDOW)
   if (lately.length < COMMANDS_MAX) return null
-  return refusal('too many commands came in a short time', 'wait until the plan has moved on')
+  return refusal(
+    'the cluster received too many commands in a short time',
+    'try again later, after the cluster has committed other changes',
+  )
 }
 
 function execute(
@@ -224,14 +227,14 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
     `lock ${act?.attempt} is held: ${holder} has to ${lockWord(act?.kind ?? '')}`,
-    `wait until it ends; if it never will, run \`muster lock break ${act?.attempt}\``,
+    `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act?.attempt}\``,
     true,
   )
 }
 
 const tooManyRevoked = refusal(
   'too many nodes have been revoked',
-  'the cluster cannot remember more of them: create a new one with another token',
+  'the revocation list is full: create a new cluster with another token',
 )
 
 function approve(
@@ -259,7 +262,7 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
     `${signed.record.claim.name} cannot be admitted: ${error}`,
     isTooOld(plan, signed)
       ? 'update muster there first'
-      : 'if it was in the cluster before, run `muster reset` on it: it comes back as a new node',
+      : 'if the machine was in the cluster before, run `muster reset` on it: it comes back as a new node',
   )
 
 /** Revokes a node. New nodes then need approval, because the machine could return with another key (rule 10). */
@@ -309,7 +312,7 @@ function serverRemoval(
 ): Pick<Plan, 'acts' | 'act'> | CommandRefusal {
   if (plan.act !== null) return lockHeld(plan)
   const begun = beginRemoval(plan, id, why, successor, reset)
-  return begun ?? refusal('this is the only server', 'approve and promote another node first')
+  return begun ?? refusal('cannot remove or demote the only server', 'approve and promote another node first')
 }
 
 function remove(
@@ -369,11 +372,11 @@ function replace(
 function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
   if (plan.act !== null) return lockHeld(plan)
   if (plan.voters.length >= SERVERS_MAX)
-    return refusal(`there are already ${SERVERS_MAX} servers`, 'demote one of them first')
+    return refusal(`there are already ${SERVERS_MAX} servers`, 'demote a server first')
   return memberOf(plan, id) === undefined
     ? refusal(
         'the node is not a member of the cluster',
-        'admit it first: `muster node approve NODE --server`',
+        'admit the node first: `muster node approve NODE --server`',
       )
     : refusal('the node is already a server', 'nothing needs to be done')
 }
@@ -427,26 +430,26 @@ function configure(
   if (fixed.length > 0)
     return refusal(
       `${fixed.join(' and ')} cannot change after the cluster has formed`,
-      'create a new cluster with the other setting, and move to it',
+      'create a new cluster with the new value, and migrate your apps',
     )
   const written = changedSettings(plan.settings, changed)
   // Keep the current etcd heartbeat interval, which settings from an operator do not include.
   const settings = settingsWithHeartbeat(plan, written, heartbeatIn(settingsOf(plan))) ?? written
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
     return refusal(
-      'a cluster with Kubernetes needs Kubernetes’ settings, and no other cluster can have them',
-      'leave them as they are',
+      'Kubernetes settings are required with k3s or k0s, and not allowed with other distributions',
+      'do not add or remove the Kubernetes settings',
     )
   if (writtenKeys(settings).length > KEYS_MAX)
     return refusal(`a cluster can have at most ${KEYS_MAX} keys of operators and readers`, 'remove one first')
   if (settings.maxNodes < plan.members.length)
     return refusal(
       `the cluster already has ${plan.members.length} nodes`,
-      'remove some, or set a larger max_nodes',
+      'remove some nodes, or set a larger max_nodes',
     )
   if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0)
     return refusal(
-      'a revoked node could come back with another key',
+      'cannot open admission: a revoked node still knows the token, and could come back with another key',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
@@ -466,7 +469,7 @@ function rollOut(
   if (isOsUnderWay(plan))
     return refusal(
       'a node is rebooting into another image',
-      `wait until it is back; if it never comes back, run ${osBreakText(plan)}`,
+      `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
     )
   const error = kubernetesChangeError(plan, change)
   return error === null
@@ -494,16 +497,16 @@ function rotate(
   if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())
-    return refusal('the servers have changed meanwhile', 'repeat the command')
+    return refusal('the servers have changed since the command was issued', 'repeat the command')
   const secrets = { agentGeneration, secrets: [...rotated] }
   if (distribution === 'none') return effect(secrets)
   if (plan.act !== null) return lockHeld(plan)
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
-    return refusal('a rollout is under way', 'let it finish: see `muster rollout status`')
+    return refusal('a rollout is under way', 'let the rollout finish: see `muster rollout status`')
   const tooFew = restartError(plan)
   if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
-    return refusal(tooFew, 'accept that with --accept-downtime, or add servers first')
+    return refusal(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
   return effect({ ...secrets, ...rotateK3s(plan, acceptDowntime) })
 }
 

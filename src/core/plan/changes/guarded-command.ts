@@ -18,7 +18,7 @@ export interface GuardedCommandFault {
 
 export const waitError = (fault: string): GuardedCommandFault => ({
   fault,
-  hint: 'wait, then try again; `muster run` does so by itself',
+  hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
 })
 const permanentError = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
@@ -37,13 +37,16 @@ export function guardedCommandError(
   if (memberOf(plan, node) === undefined)
     return permanentError(
       'the node is not a member of the cluster',
-      '`muster status` shows what it is waiting for',
+      '`muster status` shows what the node is waiting for',
     )
   if (origin !== node)
-    return permanentError('a command runs only on the machine where it is given', 'run it on that machine')
+    return permanentError(
+      'a command runs only on the machine where it is given',
+      'run the command on that machine',
+    )
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
   if (isServer(plan, node) && tooFew !== null && !acceptDowntime)
-    return permanentError(tooFew, 'accept that with --accept-downtime, or add servers first')
+    return permanentError(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
   if (act !== null)
     return waitError(
       `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})`,
@@ -57,7 +60,7 @@ export function guardedCommandError(
   ]
   if (changing.length > 0) {
     const error = waitError(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
-    const hint = `wait until it ends; if it never will, run ${osBreakText(plan)}`
+    const hint = `wait until that rollout step ends; if it is stuck, run ${osBreakText(plan)}`
     return isOsUnderWay(plan) ? { ...error, hint } : error
   }
   return null
@@ -69,7 +72,7 @@ export function guardedCommandError(
  */
 export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
-    ? waitError(`${nameOf(plan, node)} is the leader, and hands over first`)
+    ? waitError(`${nameOf(plan, node)} is the leader, and hands over leadership first`)
     : null
 
 /** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */

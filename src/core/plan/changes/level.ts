@@ -12,17 +12,20 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   if (level <= levelOf(plan))
     return refusal(`the cluster has format level ${levelOf(plan)} already`, 'nothing needs to be done')
   if (level > LEVEL)
-    return refusal(`the leader’s muster knows no format level above ${LEVEL}`, 'update muster there first')
+    return refusal(
+      `the leader’s muster knows no format level above ${LEVEL}`,
+      'update muster on the leader first',
+    )
   if (isOsUnderWay(plan))
     return refusal(
       'a machine is trying another image, and may yet fall back to an older muster',
-      `wait until it is back; if it never comes back, run ${osBreakText(plan)}`,
+      `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
       true,
     )
   if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
     return refusal(
       'machines are rolling back to their previous image, which may have an older muster',
-      'let that finish, or end it with `muster rollout abort`',
+      'let the rollback finish, or end it with `muster rollout abort`',
     )
   return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
 }
@@ -43,6 +46,6 @@ export const levelRefusal = (plan: Plan, needed: number): CommandRefusal | null 
   needed <= levelOf(plan)
     ? null
     : refusal(
-        `this needs format level ${needed}, and the cluster has level ${levelOf(plan)}`,
+        `this change needs format level ${needed}, and the cluster has level ${levelOf(plan)}`,
         'run `muster level raise` first',
       )

@@ -25,7 +25,7 @@ export function changeManifest(
   if (at >= 0) return settingsWith(plan, all.toSpliced(at, 1))
   return refusal(
     `the cluster has no manifest called ${name}`,
-    'see `muster config print --plan` for their names',
+    'see `muster config print --plan` for the manifest names',
   )
 }
 
@@ -48,7 +48,7 @@ function settingsWith(
   if (settings.k3s === null)
     return refusal(
       `the distribution is ${settings.distribution}, which applies no manifests`,
-      'create a cluster with k3s or k0s for them',
+      'create a cluster with k3s or k0s to run apps',
     )
   if (datastore.remains !== null)
     return refusal(
@@ -62,6 +62,6 @@ function settingsWith(
     manifests.length > MANIFESTS_MAX
       ? `a cluster can have at most ${MANIFESTS_MAX} manifests`
       : 'the cluster’s settings have no room for this manifest’s name and URL',
-    'put several apps into one manifest, or remove one',
+    'put several apps into one manifest, or remove a manifest',
   )
 }

@@ -48,5 +48,5 @@ export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
     'muster evicted a pod, and the new one came to the same machine: see its affinity and requests, or add topologySpreadConstraints',
   refused: 'Kubernetes refuses to evict a pod: let its PodDisruptionBudget allow one',
   chance:
-    'muster spreads it, except during a rollout or with `failover_after: never`; or delete one of its pods with kubectl',
+    'muster spreads its pods automatically, except during a rollout or with `failover_after: never`; or delete one of its pods with kubectl',
 }

@@ -116,7 +116,7 @@ export function restoreLines(volumes: readonly Volume[], backupAt: number): stri
       true,
     ),
     ...listed(
-      'These volumes are newer than the backup. Their data stays, but no app will have it:',
+      'These volumes are newer than the backup. Their data stays, but no app will use it:',
       newer,
       true,
     ),
