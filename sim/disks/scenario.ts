@@ -76,6 +76,7 @@ export async function runSeed(seed: number): Promise<World> {
   if (random.perMille(60)) await failToStoreClearKey(world)
   isCalm = true
   await checkRecovery(world)
+  await revokeDuringChecks(world)
   return world
 }
 
@@ -162,6 +163,15 @@ async function failToStoreClearKey(world: World): Promise<void> {
   last?.faults.add('full-header')
   for (const other of others) depart(other, 'revoked')
   await world.run(30 * MINUTE)
+}
+
+/** Revokes a member after it has responded to removal checks that are still waiting for a slow member. */
+async function revokeDuringChecks(world: World): Promise<void> {
+  world.slowResponseMs = 5_000
+  for (const member of world.members) void checkRemoval(member)
+  await world.run(1_000)
+  depart(world.random.pick(world.machines), 'revoked')
+  await world.run(5_000)
 }
 
 async function checkRecovery(world: World): Promise<void> {
