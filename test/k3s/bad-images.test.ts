@@ -106,6 +106,9 @@ function useSite(servers: number, spare: number): void {
   })
   beforeEach(async ({ task }) => {
     site.dropsBaseline = false
+    // A machine that has fallen back holds the disruption lock until it is healthy.
+    const { rollout } = await site.until('the lock is free', (status) => status.act === null && status)
+    if (rollout?.state === 'halted') await site.muster('rollout', 'abort')
     await untilServing(Math.min(servers, 2))
     return () =>
       console.log(
@@ -174,17 +177,16 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     )
   })
 
-  // A package update has done this: https://github.com/openshift/origin/issues/9931
-  it('halt a command that turns IP forwarding off at the first machine, and run the command that repairs it', async () => {
-    const run = (value: number, timeout: string) =>
-      site.muster('run', '--all', '--timeout', timeout, '--', 'sysctl', `net.ipv4.ip_forward=${value}`)
-    await run(0, '1m')
-    const { reason, nodes } = await site.outcome('ip_forward=0')
+  it('halt a command that drops forwarded packets at the first machine, and run the command that repairs it', async () => {
+    const run = (change: string, timeout: string) =>
+      site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
+    await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')
+    const { reason, nodes } = await site.outcome('policy drop')
     expect(reason).toMatch(/the (service|cross-node) check fails/)
     expect(nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
     await site.muster('rollout', 'abort')
-    await run(1, '10m')
-    expect(await site.outcome('ip_forward=1')).toMatchObject({ state: 'done' })
+    await run('delete table inet defect', '10m')
+    expect(await site.outcome('delete table')).toMatchObject({ state: 'done' })
   })
 
   it.each(GOOD_UPGRADES)('keep good image %i, although one app was broken before', async (number) => {
