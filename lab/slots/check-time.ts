@@ -6,16 +6,18 @@ import type { LabHost } from '../machines/host.ts'
 const lineSchema = z.object({ at: z.string().transform(Date.parse), tookMs: z.number().default(0) })
 
 /**
- * For the machine's last rollout step: the duration of the baseline, plus the time by which the checks outlasted the
+ * For the machine's last reboot: the duration of the baseline, plus the time by which the checks outlasted the
  * period for which a ready machine has to stay healthy anyway.
  */
 export function secondsAddedByChecks(host: LabHost): number {
   const lines = host.log().split('\n')
-  const last = (event: string): z.infer<typeof lineSchema> => {
-    const line = lines.findLast((each) => each.includes(`"event":"${event}"`))
+  const boot = lines.findLastIndex((line) => line.includes('"event":"daemon.started"'))
+  const [before, after] = [lines.slice(0, boot).reverse(), lines.slice(boot)]
+  const first = (part: readonly string[], event: string): z.infer<typeof lineSchema> => {
+    const line = part.find((each) => each.includes(`"event":"${event}"`))
     if (line === undefined) throw new Error(`the log of ${host.name} has no event ${event}`)
     return lineSchema.parse(JSON.parse(line))
   }
-  const lateMs = last('serving.passed').at - last('k3s.ready').at - OS_STEADY_MS
-  return (last('serving.baseline').tookMs + Math.max(0, lateMs)) / 1_000
+  const lateMs = first(after, 'serving.passed').at - first(after, 'k3s.ready').at - OS_STEADY_MS
+  return (first(before, 'serving.baseline').tookMs + Math.max(0, lateMs)) / 1_000
 }
