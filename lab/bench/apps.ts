@@ -6,7 +6,7 @@ import { cutsInARow } from './apps/cuts-in-a-row.ts'
 import { cutAll, cutItsMachine, ledgerRowsLost, openLedger } from './apps/longhorn.ts'
 import { rebootAll, shutDownAndStart } from './apps/planned.ts'
 import { booksRowsLost, openBooks } from './apps/postgres.ts'
-import { saveAndRestore } from './apps/restore.ts'
+import { saveAndMove, saveAndRestore } from './apps/restore.ts'
 import { realParts, withShop } from './apps/shop.ts'
 import { shortFaults } from './apps/short-faults.ts'
 import type { Figure } from './figure.ts'
@@ -26,7 +26,11 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   if (chart !== null) await installMissing('databases', say)
   return await withShop(bench, parts, async (shop) => {
     await shop.open()
-    const figures = [...(await saveAndRestore(shop, runs, say)), ...(await shortFaults(shop, say))]
+    const figures = [
+      ...(await saveAndRestore(shop, runs, say)),
+      ...(await saveAndMove(shop, say)),
+      ...(await shortFaults(shop, say)),
+    ]
     if (chart !== null) await openBooks(shop, chart)
     figures.push(...(await cutsInARow(shop, Math.max(5, runs), say)))
     figures.push(...(await rebootAll(shop, say)), ...(await shutDownAndStart(shop, say)))

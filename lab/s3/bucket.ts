@@ -126,11 +126,17 @@ export class S3Fake {
   #list(query: URLSearchParams, response: ServerResponse): void {
     const prefix = query.get('prefix') ?? ''
     const after = query.get('continuation-token') ?? ''
-    const all = [...this.objects].filter(([key]) => key.startsWith(prefix) && key > after)
+    const isFolder = (key: string): boolean =>
+      query.get('delimiter') === '/' && key.includes('/', prefix.length)
+    const nameOf = (key: string): string =>
+      isFolder(key) ? key.slice(0, key.indexOf('/', prefix.length) + 1) : key
+    const named = new Map([...this.objects].map(([key, object]) => [nameOf(key), object]))
+    const all = [...named].filter(([key]) => key.startsWith(prefix) && key > after)
     const shown = all.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, this.page)
-    const contents = shown.map(
-      ([key, { bytes, at }]) =>
-        `<Contents><Key>${escaped(key)}</Key><LastModified>${at.toISOString()}</LastModified><ETag>${md5(bytes, 'hex')}</ETag><Size>${bytes.length}</Size></Contents>`,
+    const contents = shown.map(([key, { bytes, at }]) =>
+      isFolder(key)
+        ? `<CommonPrefixes><Prefix>${escaped(key)}</Prefix></CommonPrefixes>`
+        : `<Contents><Key>${escaped(key)}</Key><LastModified>${at.toISOString()}</LastModified><ETag>${md5(bytes, 'hex')}</ETag><Size>${bytes.length}</Size></Contents>`,
     )
     const more = all.length > shown.length
     const token = more ? escaped(shown.at(-1)?.[0] ?? '') : ''

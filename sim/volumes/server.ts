@@ -247,6 +247,7 @@ export class SimulatedServer {
       kind,
       place: () => address,
       find,
+      claims: async () => [],
       async findOrCreate() {
         if ((await find()) === null) repositories.set(address, [])
         return repository

@@ -1,4 +1,5 @@
-/** A volume of 1 GB that cannot be packed, whose backup is on another server. */
+/** Measures the backup, restore and move of a volume with incompressible data. */
+import { callsDuring } from '../../volumes/calls-by-name.ts'
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, type Say } from './outage.ts'
 import type { Shop } from './shop.ts'
@@ -7,10 +8,11 @@ const FILL =
   'for n in $(busybox seq 500); do busybox dd if=/dev/urandom of=photo-$n bs=2000000 count=1 status=none; done'
 const CHECKSUM = 'busybox cat photo-* | busybox md5sum'
 
+const inTill = (shop: Shop, script: string) =>
+  shop.kubectl(['exec', 'deploy/till', '--', 'busybox', 'sh', '-ec', `cd /data; ${script}`])
+
 export async function saveAndRestore(shop: Shop, runs: number, say: Say): Promise<Figure[]> {
-  const inTill = (script: string) =>
-    shop.kubectl(['exec', 'deploy/till', '--', 'busybox', 'sh', '-ec', `cd /data; ${script}`])
-  const checksum = await inTill(`${FILL}; ${CHECKSUM}`)
+  const checksum = await inTill(shop, `${FILL}; ${CHECKSUM}`)
   const slowest: number[] = []
   for (let run = 0; run <= runs; run++) {
     const from = Date.now()
@@ -18,15 +20,41 @@ export async function saveAndRestore(shop: Shop, runs: number, say: Say): Promis
     const during = shop.requests.filter(({ site, at }) => site === 'till' && at >= from)
     slowest.push(Math.max(...during.map(({ tookMs }) => tookMs)) / 1_000)
   }
-  await inTill('busybox rm photo-*')
+  await inTill(shop, 'busybox rm photo-*')
   const from = Date.now()
   say(await shop.muster('volume', 'restore', 'till', '--yes'))
   await shop.untilWell()
   const seconds = outageOf(shop, 'till', from, say)
-  if ((await inTill(`${CHECKSUM}; busybox rm photo-*`)) !== checksum)
+  if ((await inTill(shop, `${CHECKSUM}; busybox rm photo-*`)) !== checksum)
     throw new Error('the restored files differ')
   return [
     inSeconds('slowest request during a backup of 1 GB', slowest, 2),
     inSeconds('restore of 1 GB, from the command to an answer', [seconds], 60),
+  ]
+}
+
+export async function saveAndMove(shop: Shop, say: Say): Promise<Figure[]> {
+  const checksum = await inTill(shop, `${FILL.replace('500', '1000')}; ${CHECKSUM}`)
+  const savedFrom = Date.now()
+  const calls = await callsDuring(
+    (...words) => shop.kubectl(words),
+    shop.servers.map(({ name }) => name),
+    () => shop.muster('volume', 'save', 'till').then(say),
+  )
+  const failed = calls.failed + shop.failuresSince('shop', savedFrom).length
+  const movedFrom = Date.now()
+  say(await shop.muster('volume', 'move', 'till', '--yes'))
+  await shop.untilWell()
+  const downtime = outageOf(shop, 'till', shop.failuresSince('till', movedFrom)[0]?.at ?? movedFrom, say)
+  if ((await inTill(shop, `${CHECKSUM}; busybox rm photo-*`)) !== checksum)
+    throw new Error('the moved files differ')
+  return [
+    {
+      name: 'failed requests during a backup of 2 GB',
+      unit: 'requests',
+      samples: [failed],
+      target: { bound: 'below', value: 1 },
+    },
+    inSeconds('downtime of a move of 2 GB', [downtime], 30),
   ]
 }

@@ -34,7 +34,10 @@ export interface BucketObject {
 /** The methods throw the SDK's errors, which s3-errors.ts translates for the user. */
 export interface BucketClient {
   /** Lists one page of objects. Returns null if the endpoint responds with a list of buckets instead. */
-  list(prefix: string, after: string | null): Promise<{ objects: BucketObject[]; next: string | null } | null>
+  list(
+    prefix: string,
+    after: string | null,
+  ): Promise<{ objects: BucketObject[]; folders: string[]; next: string | null } | null>
   /** @param range `to` is inclusive */
   read(key: string, range?: { readonly from: number; readonly to?: number }): Promise<Readable>
   write(key: string, body: Readable | Uint8Array): Promise<void>
@@ -119,8 +122,9 @@ export function openBucket(options: BucketOptions): BucketClient {
         at: LastModified?.getTime() ?? 0,
         tag: ETag,
       }))
+      const folders = (page.CommonPrefixes ?? []).flatMap((one) => one.Prefix?.slice(Prefix.length, -1) ?? [])
       // Some servers send an empty token with the last page.
-      return { objects, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
+      return { objects, folders, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
     },
     async read(Key, range) {
       const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }

@@ -70,7 +70,7 @@ export class S3Destination implements BackupDestination {
 
   list(): Promise<StoredBackup[]> {
     return this.#withBucket(async (bucket) => {
-      const objects = await this.#objects(bucket)
+      const { objects } = await this.#listAll(bucket, '')
       const notes = new Map(objects.map(({ key, at }) => [key, at]))
       const kept: StoredBackup[] = []
       this.#unread.clear()
@@ -125,6 +125,11 @@ export class S3Destination implements BackupDestination {
       const found = await bucket.list(`${this.#at.prefix}${prefix}`, null)
       for (const { key } of found?.objects ?? []) await bucket.remove(key)
     })
+  }
+
+  /** Lists the names of the folders directly below a path, which ends with a slash. */
+  foldersIn(path: string): Promise<string[]> {
+    return this.#withBucket(async (bucket) => (await this.#listAll(bucket, path)).folders)
   }
 
   #keyOf(name: string): string {
@@ -187,13 +192,14 @@ export class S3Destination implements BackupDestination {
     }
   }
 
-  async #objects(bucket: BucketClient): Promise<BucketObject[]> {
-    const all: BucketObject[] = []
+  async #listAll(bucket: BucketClient, path: string) {
+    const all: { objects: BucketObject[]; folders: string[] } = { objects: [], folders: [] }
     let after: string | null = null
     for (let page = 0; page < PAGES_MAX; page++) {
-      const found = await bucket.list(this.#at.prefix, after)
+      const found = await bucket.list(`${this.#at.prefix}${path}`, after)
       if (found === null) throw new Error('it does not list its objects')
-      all.push(...found.objects)
+      all.objects.push(...found.objects)
+      all.folders.push(...found.folders)
       after = found.next
       if (after === null) return all
     }

@@ -1,11 +1,28 @@
 /** Declares the API routes for local volumes. */
 
 import * as z from 'zod'
+import type { Inferred } from '../../core/base/inferred.ts'
 import type { RouteTable } from '../../host/api/route.ts'
-import { COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
+import { boundedText, COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
-import { backupsSchema, listingSchema, plannedSchema, requestSchema } from './core/listing.ts'
+import { backupsSchema, listingSchema, namedWhySchema, plannedSchema, requestSchema } from './core/listing.ts'
 import { claimSchema } from './core/record.ts'
+import { foundSchema } from './core/snapshots.ts'
+
+const fileRequestSchema = requestSchema
+  .pick({ claim: true, at: true, live: true })
+  .extend({ path: boundedText(4_096) })
+export type FileRequest = Inferred<typeof fileRequestSchema>
+const fileLineSchema = z.union([
+  z.object({ data: z.string() }),
+  z.object({ backup: foundSchema, warnings: z.array(z.string()), tarDepth: z.int().nullable() }),
+])
+export type FileLine = Inferred<typeof fileLineSchema>
+
+export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
+export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
+/** The machines and stores that could not be listed. */
+const silent = z.array(namedWhySchema)
 
 export const VOLUME_ROUTES = {
   /** Lists the volumes with their newest backups. `brief` leaves out the pods' hostPaths. */
@@ -25,6 +42,28 @@ export const VOLUME_ROUTES = {
   orderVolume: post('/v1/volumes/orders', 'datastore', {
     request: requestSchema,
     answer: outcomeOf(plannedSchema),
+    needsServer: true,
+  }),
+  /** Streams a header and then base64 data. A folder is a tar archive whose paths have `tarDepth` leading components. */
+  volumeFile: post('/v1/volumes/file', 'datastore', {
+    request: fileRequestSchema,
+    lines: fileLineSchema,
+    needsServer: true,
+  }),
+  deletedClaims: get('/v1/volumes/deleted', 'datastore', {
+    answer: outcomeOf(z.object({ claims: z.array(claimSchema), silent })),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
+    answer: outcomeOf(z.object({ copies: z.array(setAsideSchema), silent })),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  discardCopy: post('/v1/volumes/discard', 'datastore', {
+    request: copyRequestSchema.strict(),
+    answer: outcomeOf(z.object({})),
+    timeoutMs: 5 * COMMAND_MS,
     needsServer: true,
   }),
 } satisfies RouteTable

@@ -20,7 +20,10 @@ const ofPath = z.object({
     .max(4_096)
     .refine((path) => isAbsolute(path) && resolve(path) !== '/'),
 })
-const repository = z.object({ address: z.string().startsWith('rest:http://'), password: z.string() })
+export const repositorySchema = z.object({
+  address: z.string().startsWith('rest:http://'),
+  password: z.string(),
+})
 const ofPass = ofPath.extend({ order: z.uuid(), isFinal: z.boolean() })
 const host = z.union([z.ipv4(), z.ipv6()])
 const listener = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
@@ -31,7 +34,7 @@ const CALLS = {
   look: { asks: ofPath, gives: z.enum(['missing', 'unknown', 'known']) },
   save: {
     asks: ofPath.extend({
-      repository,
+      repository: repositorySchema,
       method: methodSchema,
       about: snapshotSchema.pick({
         at: true,
@@ -49,7 +52,7 @@ const CALLS = {
   clear: { asks: ofPath.extend({ bytes: z.number(), diskBytes: z.number().optional() }), gives: z.null() },
   /** Restores a snapshot beside the volume. */
   fetch: {
-    asks: ofPath.extend({ repository, snapshot: snapshotIdSchema, order: z.uuid() }),
+    asks: ofPath.extend({ repository: repositorySchema, snapshot: snapshotIdSchema, order: z.uuid() }),
     gives: z.null(),
   },
   /** Puts that in the volume's place. It can be repeated. Both calls say where the former data went. */

@@ -1,5 +1,6 @@
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
+import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import type { Reason } from './core/record.ts'
 
 export class VolumeError extends HintedError {
@@ -19,3 +20,9 @@ export const errorOf = (error: unknown): Reason => ({
   message: errorText(error).slice(0, 1_000),
   hint: error instanceof HintedError ? error.hint : 'see `muster status` and `muster logs`, and try again',
 })
+
+/** Rethrows an error as a PeerCallError, the only kind whose text reaches the caller of a peer call or streamed route. */
+export function forwardError(error: unknown): never {
+  const { message, hint } = errorOf(error)
+  throw new PeerCallError('MUSTER_E_VOLUME', message, hint)
+}

@@ -1,12 +1,14 @@
 /** Backs up local volumes with restic, restores them, and moves them between machines. */
 
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
-import { bindRoutes } from '../../host/api/routing.ts'
+import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { errorOf } from './errors.ts'
+import { getFile, lendHandler } from './get-file.ts'
+import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
 import { Volumes } from './volumes.ts'
 
 export function volumesFeature(
@@ -21,15 +23,21 @@ export function volumesFeature(
     rules: () => context.settings().k3s?.rules ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
+  const { ask } = context
   return {
     stop: () => volumes.stop(),
-    problems: () => volumes.problems(),
+    problems: () => [...volumes.problems(), ...volumes.machine.setAside.problems()],
     routes: bindRoutes(VOLUME_ROUTES, {
       localVolumes: ({ brief }) => volumeAnswer(volumes.list(brief === '1')),
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
+      volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
+      deletedClaims: () => volumeAnswer(volumes.withServer((server) => deletedClaims(server, ask))),
+      setAsideCopies: () => volumeAnswer(volumes.withServer((server) => setAsideCopies(server, ask))),
+      discardCopy: (copy, signal) =>
+        volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
     }),
-    peerCalls: [volumes.peerCall],
+    peerCalls: [volumes.peerCall, lendHandler(volumes), ...leftoverHandlers(volumes)],
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.ages(),
   }

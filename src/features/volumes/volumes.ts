@@ -60,6 +60,7 @@ export interface VolumesOptions
 
 export class Volumes {
   readonly #options: VolumesOptions
+  readonly machine: VolumeMachine
   readonly peerCall: PeerCallHandler
   readonly #loops: readonly ControllerLoop[]
   readonly #stores: Pick<BackupServer, 'own' | 'external'>
@@ -77,7 +78,7 @@ export class Volumes {
       status,
       log,
     } = options
-    const holder = new VolumeMachine(join(stateDirectory, 'volumes'), freezerRoot(), options.clock)
+    this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), freezerRoot(), options.clock)
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: errorOf(error).message })
       return backOffMs(failures, BUSY_MS, IDLE_MS)
@@ -89,7 +90,7 @@ export class Volumes {
     })
     this.#scheduler = new Scheduler({
       ...options,
-      withServer: (use) => this.#withServer(use),
+      withServer: (use) => this.withServer(use),
       wake: () => passes.wake(),
     })
     this.#apps = new AppBackups(options.datastore)
@@ -103,7 +104,11 @@ export class Volumes {
         isCoalesced: true,
       }),
       passes,
-      new ControllerLoop({ reconcile: () => holder.sweep().then(() => IDLE_MS), onError, isCoalesced: true }),
+      new ControllerLoop({
+        reconcile: () => this.machine.sweep().then(() => IDLE_MS),
+        onError,
+        isCoalesced: true,
+      }),
     ]
     this.#stores = {
       own: directoryStore('server', stateDirectory, () => status().self.name),
@@ -113,8 +118,8 @@ export class Volumes {
       ],
     }
     this.peerCall = volumeCallHandler({
-      ...holder.handlers,
-      backups: (asked, signal) => this.#withServer((server) => backupsHere(server, asked, signal)),
+      ...this.machine.handlers,
+      backups: (asked, signal) => this.withServer((server) => backupsHere(server, asked, signal)),
       wake: async () => {
         this.#scheduler.expectOrder()
         return null
@@ -124,7 +129,7 @@ export class Volumes {
 
   /** @param isBrief omits the hostPaths, which require reading all pods */
   list(isBrief: boolean): Promise<Listing> {
-    return this.#withServer(async ({ api }) => {
+    return this.withServer(async ({ api }) => {
       const { volumes, unsaved } = await readInventory(api)
       const view = this.#view()
       this.#scheduler.volumes = volumes
@@ -137,11 +142,11 @@ export class Volumes {
   }
 
   backups(claim: string, signal: AbortSignal): Promise<FoundBackups> {
-    return this.#withServer((server) => findBackups(server, claim, signal))
+    return this.withServer((server) => findBackups(server, claim, signal))
   }
 
   order(request: VolumeRequest, signal: AbortSignal): Promise<Planned> {
-    return this.#withServer((server) => placeOrder(server, request, signal))
+    return this.withServer((server) => placeOrder(server, request, signal))
   }
 
   /** Returns the backup state of the volumes that have backups enabled, as of the last pass. */
@@ -181,7 +186,7 @@ export class Volumes {
       this.#scheduler.volumes = null
       return IDLE_MS
     }
-    return await this.#withServer((server) => this.#scheduler.pass(server, woken))
+    return await this.withServer((server) => this.#scheduler.pass(server, woken))
   }
 
   /** Caches the state for `problems`, which runs while the status is built and so cannot read the status itself. */
@@ -197,7 +202,7 @@ export class Volumes {
       this.#options.datastore.destinations().length > 0 &&
       runsControlPlane(this.#options)
     )
-      await this.#withServer((server) => this.#apps.pass(server, volumes))
+      await this.withServer((server) => this.#apps.pass(server, volumes))
     return IDLE_MS
   }
 
@@ -230,9 +235,15 @@ export class Volumes {
     return isKubernetes(kind) && this.#options.status().self.role === 'server'
   }
 
-  async #withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T> {
+  async withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T> {
     const { stateDirectory, status, kubeconfig, log, clock } = this.#options
     const { address } = status().self
+    const kind = this.#options.distribution()?.kind
+    if (kind !== undefined && !isKubernetes(kind))
+      throw new VolumeError(
+        'this cluster does not run Kubernetes, so it has no volumes',
+        'volumes need a cluster with k3s or k0s',
+      )
     if (address === null || !this.#isBackupServer())
       throw new VolumeError(
         'this machine does not run the Kubernetes API',

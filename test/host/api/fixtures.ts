@@ -270,6 +270,10 @@ export class FakeDaemon implements DaemonView {
 
   localVolumes: FeatureHandlers['localVolumes'] = () => NO_VOLUMES
   volumeBackups: FeatureHandlers['volumeBackups'] = () => NO_VOLUMES
+  deletedClaims: FeatureHandlers['deletedClaims'] = () => NO_VOLUMES
+  setAsideCopies: FeatureHandlers['setAsideCopies'] = () => NO_VOLUMES
+  discardCopy: FeatureHandlers['discardCopy'] = () => NO_VOLUMES
+  volumeFile: FeatureHandlers['volumeFile'] = () => new Response()
   orderVolume: FeatureHandlers['orderVolume'] = () => NO_VOLUMES
 
   async testEvent(): Promise<CommandAnswer> {

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { rename, stat } from 'node:fs/promises'
+import { readdir, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { readKeys } from '../../../host/base/s3/s3-keys.ts'
@@ -19,6 +19,8 @@ export interface Store {
   readonly kind: Found['store']
   /** The store's display name. */
   place(): string
+  /** Lists the repositories as `NAMESPACE/NAME`. */
+  claims(key: string): Promise<string[]>
   /** Null if the claim has no repository here. @throws if the store cannot be reached */
   find(key: string, claim: string): Promise<Repository | null>
   /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
@@ -54,6 +56,16 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
     kind,
     place,
     find,
+    async claims(key) {
+      const top = await find(key, '')
+      return top === null
+        ? []
+        : await twoLevels(async (below) =>
+            (await readdir(join(top.address, below), { withFileTypes: true })).flatMap((entry) =>
+              entry.isDirectory() ? entry.name : [],
+            ),
+          )
+    },
     async findOrCreate(key, claim, pace, like) {
       const repository = at(key, claim)
       if ((await find(key, claim)) !== null) return repository
@@ -98,6 +110,7 @@ export function bucketStore(options: S3Options): Store {
   return {
     kind: 'bucket',
     place: () => destination.name,
+    claims: (key) => twoLevels((below) => destination.foldersIn(pathOf(key, below))),
     find: (key, claim) => look(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
     async findOrCreate(key, claim, pace, like) {
       const { repository, isThere } = await look(key, claim)
@@ -112,4 +125,11 @@ export function bucketStore(options: S3Options): Store {
       return repository
     },
   }
+}
+
+async function twoLevels(foldersIn: (path: string) => Promise<string[]>): Promise<string[]> {
+  const paths: string[] = []
+  for (const first of await foldersIn(''))
+    for (const second of await foldersIn(`${first}/`)) paths.push(`${first}/${second}`)
+  return paths
 }

@@ -7,12 +7,14 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
+import { UsageError } from '../../../cli/framework/errors.ts'
 import { plainly } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import type { FoundBackups, ListedVolume, Listing } from '../core/listing.ts'
+import type { FoundBackups, ListedVolume, Listing, NamedWhy } from '../core/listing.ts'
+import { hasShrunk, newestFirst } from '../core/snapshots.ts'
 import { accepted } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
 
@@ -21,27 +23,57 @@ A "consistent" backup has the files as they would be after a power failure. A "l
 writing. Sizes are those of the backups. Volumes that muster cannot back up are listed below the table.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […]},
-or for one claim {"ok", "backups": […], "silent": […]}.`
+or for one claim {"ok", "backups": […], "silent": […]}. With --deleted and --set-aside, "claims" and "copies" replace
+"backups". "silent" names the machines and stores that could not be listed.`
 
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
     .argument('[claim]', `list the backups of this claim: ${CLAIM_HELP}`)
     .summary('list the volumes, or the backups of one')
     .description('Lists each volume with its machine, its size, and the age of its newest backup.')
+    .option('--deleted', 'list the deleted claims that still have backups, and those backups')
+    .option('--set-aside', 'list the copies that restores and moves have set aside')
     .addHelpText('after', HELP)
-    .action(async (word: string | undefined, options: JsonOption & SocketOption) => {
-      const client = context.connect(options)
-      const found =
-        word === undefined
-          ? accepted(await client.routes(VOLUME_ROUTES).localVolumes({}))
-          : accepted(await client.routes(VOLUME_ROUTES).volumeBackups({ claim: parseClaim(word) }))
-      if (options.json) return context.printJson(found)
-      const now = context.io.now().getTime()
-      context.print(
-        ('volumes' in found ? volumeLines(plainly(found), now) : backupLines(plainly(found), now)).join('\n'),
-      )
-    })
+    .action((word: string | undefined, options: Options) => list(word, options, context))
 }
+
+interface Options extends JsonOption, SocketOption {
+  readonly deleted?: true
+  readonly setAside?: true
+}
+
+async function list(word: string | undefined, options: Options, context: Context): Promise<void> {
+  if ([word, options.deleted, options.setAside].filter(Boolean).length > 1)
+    throw new UsageError('a claim, --deleted and --set-aside cannot be combined', 'give one of them')
+  const api = context.connect(options).routes(VOLUME_ROUTES)
+  const show = <T>(found: T, lines: (found: T, now: number) => string[]): void =>
+    options.json
+      ? context.printJson(found)
+      : context.print(lines(plainly(found), context.io.now().getTime()).join('\n'))
+  if (word !== undefined)
+    return show(accepted(await api.volumeBackups({ claim: parseClaim(word) })), backupLines)
+  if (options.setAside)
+    return show(accepted(await api.setAsideCopies()), ({ copies, silent }) => {
+      const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
+      return [
+        ...(rows.length === 0 ? ['no set-aside copy was found'] : table(['machine', 'size', 'path'], rows)),
+        ...silent.map(gapLine),
+      ]
+    })
+  if (!options.deleted) return show(accepted(await api.localVolumes({})), volumeLines)
+  const deleted = accepted(await api.deletedClaims())
+  const withBackups = async (claim: string) => ({ claim, ...accepted(await api.volumeBackups({ claim })) })
+  show(
+    { ...deleted, claims: await Array.fromAsync(deleted.claims, withBackups) },
+    ({ claims, silent }, now) => [
+      claims.map((one) => [one.claim, ...backupLines(one, now)].join('\n')).join('\n\n') ||
+        'no backups of deleted claims were found',
+      ...silent.map(gapLine),
+    ],
+  )
+}
+
+const gapLine = ({ name, why }: NamedWhy): string => `warning: the list from ${name} is incomplete: ${why}`
 
 function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
   const row = ({
@@ -78,26 +110,17 @@ function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
 }
 
 function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
-  const alike = Map.groupBy(
-    backups.toSorted((a, b) => b.at - a.at),
-    ({ at, cluster }) => `${at} ${cluster}`,
-  )
-  const rows = [...alike.values()].flatMap((copies) =>
-    copies
-      .slice(0, 1)
-      .map(({ at, bytes, kind, machine }) => [
-        timeText(at),
-        durationText(now - at),
-        sizeText(bytes),
-        KIND_TEXT[kind],
-        machine,
-        [...new Set(copies.map(({ place }) => place))].join(', '),
-      ]),
-  )
+const sorted = newestFirst(backups)
+const alike = Map.groupBy(sorted, ({ at, cluster }) => `${at} ${cluster}`)
+const rows = [...alike.values()].flatMap((copies) => copies.slice(0, 1).map((backup) => [
+timeText(backup.at), durationText(now - backup.at),
+`${sizeText(backup.bytes)}${hasShrunk(backup) ? ' (shrunk)' : ''}`, KIND_TEXT[backup.kind],
+`${backup.machine}${backup.volume === sorted[0]?.volume ? '' : ' (earlier claim)'}`,
+[...new Set(copies.map(({ place }) => place))].join(', ')]))
   return [
     ...(rows.length === 0
       ? ['no backup was found']
       : table(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
-    ...silent.map(({ name, why }) => `cannot list all backups on ${name}: ${why}`),
+    ...silent.map(gapLine),
   ]
 }

@@ -18,14 +18,12 @@ import { VOLUME_ROUTES } from '../api.ts'
 import type { Planned, VolumeRequest } from '../core/listing.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 import { accepted, followOrder } from './follow.ts'
-import { CLAIM_HELP, parseClaim, parseTime, timeText } from './text.ts'
+import { type BackupOptions, CLAIM_HELP, parseClaim, parseTime, timeText, withBackupOptions } from './text.ts'
 
-interface Options extends JsonOption, SocketOption {
+interface Options extends JsonOption, SocketOption, BackupOptions {
   readonly yes?: true
   readonly on?: string
   readonly to?: string
-  readonly at?: string
-  readonly live?: true
 }
 
 const HELP = `
@@ -41,15 +39,10 @@ const subcommand = (volume: Command, name: string): Command =>
   withYesOption(withSocket(withJson(volume.command(name)))).argument('<claim>', CLAIM_HELP)
 
 export function addVolumeRestore(volume: Command, context: Context): void {
-  subcommand(volume, 'restore')
+  withBackupOptions(subcommand(volume, 'restore'))
     .summary('restore a volume from a backup')
     .description('Restores a volume from its newest backup, and restarts its app.')
-    .option(
-      '--at <time>',
-      'take the newest backup up to this time, such as 2026-12-20T07:30Z, or of this age, such as 3h',
-    )
     .option('--on <node>', 'the target machine (default: the current machine if it is reachable)')
-    .option('--live', 'also consider backups that are listed as "live, may be corrupt"')
     .addHelpText(
       'after',
       `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2`,

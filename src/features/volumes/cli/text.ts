@@ -1,11 +1,25 @@
 /** Parses and formats the claim names, times and backup kinds of `muster volume`. */
 
+import type { Command } from 'commander'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { durationMs } from '../../../core/base/duration.ts'
 import { claimSchema } from '../core/record.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 
 export const CLAIM_HELP = 'NAMESPACE/NAME, or NAME in the namespace default'
+
+export interface BackupOptions {
+  readonly at?: string
+  readonly live?: true
+}
+
+export const withBackupOptions = (command: Command): Command =>
+  command
+    .option(
+      '--at <time>',
+      'use the newest backup up to this time, such as 2026-12-20T07:30Z, or of this age, such as 3h',
+    )
+    .option('--live', 'also consider backups that are listed as "live, may be corrupt"')
 
 export function parseClaim(word: string): string {
   const claim = word.includes('/') ? word : `default/${word}`

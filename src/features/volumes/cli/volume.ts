@@ -4,6 +4,8 @@ import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addVolumeCancel } from './cancel.ts'
+import { addVolumeDiscard } from './discard.ts'
+import { addVolumeGet } from './get.ts'
 import { addVolumeList } from './list.ts'
 import { addVolumeMove, addVolumeRestore } from './restore.ts'
 import { addVolumeSave } from './save.ts'
@@ -23,7 +25,7 @@ export function addVolume(program: Command, context: Context): Command {
     .summary('back up the data of apps, restore it, and move it')
     .description('Manages the backups of local persistent volumes.')
     .addHelpText('after', HELP)
-  for (const add of [addVolumeList, addVolumeSave, addVolumeRestore, addVolumeMove, addVolumeCancel])
+  for (const add of [addVolumeList, addVolumeSave, addVolumeRestore, addVolumeGet, addVolumeMove, addVolumeCancel, addVolumeDiscard])
     add(volume, context)
   return volume
 }

@@ -37,7 +37,7 @@ const listedSchema = z.object({
 })
 export type ListedVolume = Inferred<typeof listedSchema>
 
-const namedWhySchema = z.object({ name: z.string(), why: z.string() })
+export const namedWhySchema = z.object({ name: z.string(), why: z.string() })
 export type NamedWhy = Inferred<typeof namedWhySchema>
 
 export const listingSchema = z.object({ volumes: z.array(listedSchema), unsaved: z.array(namedWhySchema) })

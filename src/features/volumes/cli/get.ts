@@ -1,0 +1,108 @@
+/** Implements `muster volume get`. */
+import { lstat, mkdir, mkdtempDisposable, rename, writeFile } from 'node:fs/promises'
+import { basename, dirname, join, resolve } from 'node:path'
+import { Readable } from 'node:stream'
+import type { Command } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { HintedError } from '../../../core/base/hinted-error.ts'
+import { runProgram } from '../../../host/base/run-program.ts'
+import { type FileLine, VOLUME_ROUTES } from '../api.ts'
+import {
+  type BackupOptions,
+  CLAIM_HELP,
+  KIND_TEXT,
+  parseClaim,
+  parseTime,
+  timeText,
+  withBackupOptions,
+} from './text.ts'
+
+interface Options extends JsonOption, SocketOption, BackupOptions {
+  readonly output?: string
+}
+
+const HELP = `
+Nothing is overwritten, and only you can read the copy. The claim may have been deleted.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true, "output", "backup"}.
+
+Examples:
+  muster volume get default/till till.db
+  muster volume get default/till receipts --at 3h --output old-receipts`
+
+export function addVolumeGet(volume: Command, context: Context): void {
+  withBackupOptions(withSocket(withJson(volume.command('get'))))
+    .argument('<claim>', CLAIM_HELP)
+    .argument('<path>', 'a file or folder, relative to the volume; . for the whole volume')
+    .summary('copy a file or folder from a backup to this computer')
+    .description('Copies a file or folder from a backup to this computer. The app keeps running.')
+    .option(
+      '-o, --output <path>',
+      'the file or folder to create (default: its name, in the current directory)',
+    )
+    .addHelpText('after', HELP)
+    .action(async (word: string, path: string, options: Options) => {
+      const claim = parseClaim(word)
+      const at = options.at === undefined ? null : parseTime(options.at, context.io.now())
+      const output = resolve(options.output ?? (basename(join('/', path)) || basename(claim)))
+      const signal = context.io.leaving()
+      const lines = context
+        .connect(options)
+        .routes(VOLUME_ROUTES)
+        .volumeFile({ claim, path, at, live: options.live === true }, signal)
+      const { backup, warnings } = await download(lines, output, signal)
+      for (const warning of warnings) context.remark(`warning: ${warning}`)
+      if (options.json) context.printJson({ ok: true, output, backup })
+      else
+        context.print(
+          plain(`wrote ${output} from the backup of ${timeText(backup.at)} (${KIND_TEXT[backup.kind]})`),
+        )
+    })
+}
+
+/** Downloads under a temporary name, so that `output` is either complete or absent. */
+async function download(lines: AsyncGenerator<FileLine, void>, output: string, signal: AbortSignal) {
+  try {
+    if (await lstat(output).catch(() => null)) throw new Error('it already exists')
+    await using scratch = await mkdtempDisposable(join(dirname(output), '.muster-get-'))
+    const part = join(scratch.path, 'part')
+    const { value: header } = await lines.next()
+    if (!header || 'data' in header) throw new Error('the download did not start')
+    const input = Readable.from(lines).flatMap((line: FileLine) =>
+      'data' in line ? [Buffer.from(line.data, 'base64')] : [],
+    )
+    await writeFile(part, input, { mode: 0o600 })
+    signal.throwIfAborted()
+    await rename(header.tarDepth === null ? part : await extract(part, header.tarDepth), output)
+    return header
+  } catch (error) {
+    if (error instanceof HintedError) throw error
+    throw new CliError(
+      'MUSTER_E_FILE',
+      `cannot write ${output}: ${errorText(error)}`,
+      'choose another path with --output',
+    )
+  }
+}
+
+/** The archive is an app's data, so its owners and setuid bits are not applied. */
+async function extract(archive: string, depth: number): Promise<string> {
+  const cwd = `${archive}.d`
+  await mkdir(cwd, { mode: 0o700 })
+  const { ok, why } = await runProgram(
+    'tar',
+    ['-xf', archive, `--strip-components=${depth}`, '--no-same-owner', '--no-same-permissions'],
+    { cwd },
+  )
+  if (!ok) throw new Error(why)
+  return cwd
+}

@@ -1,0 +1,109 @@
+/** Streams a file or directory of a backup to the API client. No app is stopped, and no order is placed. */
+import { once } from 'node:events'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
+import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { FileLine, FileRequest } from './api.ts'
+import type { BackupServer } from './backup-server/backup-server.ts'
+import { findBackups } from './backup-server/find-backups.ts'
+import { lend } from './backup-server/rest-server.ts'
+import { repositorySchema } from './calls.ts'
+import { claimSchema } from './core/record.ts'
+import { alternativesTo, chooseSnapshot, type Found, foundSchema } from './core/snapshots.ts'
+import { forwardError, VolumeError } from './errors.ts'
+import { findInSnapshot, type Repository, readFromSnapshot } from './restic.ts'
+import type { Volumes } from './volumes.ts'
+
+/** Asks a server to serve a repository read-only until the caller disconnects. `follow` lifts the call's time limit. */
+const LEND = peerCall({
+  about: 'volume-repository',
+  request: z.object({
+    claim: claimSchema,
+    store: foundSchema.shape.store.exclude(['bucket']),
+    follow: z.literal(true),
+  }),
+  item: repositorySchema,
+  isForServers: true,
+})
+
+async function localRepository(
+  { own, external, key }: BackupServer,
+  claim: string,
+  store: Found['store'],
+): Promise<Repository> {
+  const repository = await [own, ...external].find(({ kind }) => kind === store)?.find(await key(), claim)
+  if (repository) return repository
+  throw new VolumeError(
+    `${own.place()} cannot read the ${store} that has the backup`,
+    'run the command on another server',
+  )
+}
+
+export const lendHandler = (volumes: Volumes): PeerCallHandler =>
+  handleCall(LEND, async function* ({ claim, store }, signal) {
+    const { promise: lent, resolve, reject } = Promise.withResolvers<Repository>()
+    const serving = volumes
+      .withServer(async (server) => {
+        const terms = { host: server.host(), mayAppend: false, signal, onBytes: () => undefined }
+        await lend(await localRepository(server, claim, store), terms, async (repository) => {
+          resolve(repository)
+          if (!signal.aborted) await once(signal, 'abort')
+        })
+      })
+      .catch(reject)
+    yield await lent.catch(forwardError)
+    await serving
+  })
+
+async function openBackup(server: BackupServer, ask: AskPeer, request: FileRequest, signal: AbortSignal) {
+  const { claim } = request
+  const { self, cluster, now } = server.view()
+  const { backups, silent } = await findBackups(server, claim, signal)
+  const backup = chooseSnapshot(backups, request, cluster, now)
+  const warnings = silent.map(({ name, why }) => `cannot list all backups on ${name}: ${why}`)
+  if (backup === null)
+    throw new VolumeError(
+      [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
+      `see \`muster volume list${backups.length > 0 ? ` ${claim}` : ''}\``,
+    )
+  if (request.at === null) warnings.push(...Object.values(alternativesTo(backup, backups)).flat())
+  if (chooseSnapshot(backups, { ...request, live: true }, cluster, now) !== backup)
+    warnings.push('there is a newer live copy, which --live takes')
+  const { store } = backup
+  if (backup.server === self || store === 'bucket')
+    return { backup, warnings, repository: await localRepository(server, claim, store) }
+  // The iterator stays open, which keeps the repository available until the signal aborts.
+  const items = await ask(backup.server, LEND, { claim, store, follow: true }, signal)
+  return { backup, warnings, repository: LEND.item.parse((await items[Symbol.asyncIterator]().next()).value) }
+}
+
+export async function* getFile(
+  volumes: Volumes,
+  ask: AskPeer,
+  request: FileRequest,
+  disconnected: AbortSignal,
+): AsyncGenerator<FileLine> {
+  const done = new AbortController()
+  const pace = { signal: AbortSignal.any([disconnected, done.signal]), isUrgent: true }
+  try {
+    const { repository, backup, warnings } = await volumes.withServer((server) =>
+      openBackup(server, ask, request, pace.signal),
+    )
+    const node = await findInSnapshot(repository, backup.id, join('/', request.path), pace)
+    if (node?.type !== 'file' && node?.type !== 'dir')
+      throw new VolumeError(
+        node === null
+          ? `the backup of ${new Date(backup.at).toISOString()} has no ${request.path}`
+          : `${request.path} is a ${node.type}`,
+        "give the path of a file or folder relative to the volume, without the pod's mount path; --at selects an earlier backup",
+      )
+    yield { backup, warnings, tarDepth: node.type === 'dir' ? node.path.split('/').length - 1 : null }
+    for await (const chunk of readFromSnapshot(repository, backup.id, node.path, pace))
+      yield { data: Buffer.from(chunk).toString('base64') }
+  } catch (error) {
+    forwardError(error)
+  } finally {
+    done.abort()
+  }
+}

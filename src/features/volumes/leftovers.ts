@@ -1,0 +1,108 @@
+/** Finds the data that no claim uses: backups of deleted claims, and set-aside copies. Deletes a copy on request. */
+import * as z from 'zod'
+import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
+import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import { copyRequestSchema, setAsideSchema } from './api.ts'
+import type { BackupServer } from './backup-server/backup-server.ts'
+import { type NamedWhy, namedWhySchema } from './core/listing.ts'
+import { claimSchema, type Machine } from './core/record.ts'
+import { errorOf, forwardError, VolumeError } from './errors.ts'
+import { readInventory } from './kubernetes/inventory.ts'
+import { isWithin } from './machine/mounted-disks.ts'
+import { sizeOf } from './tools.ts'
+import type { Volumes } from './volumes.ts'
+
+const LIST_MS = 90_000
+const ITEMS_MAX = 10_000
+const LISTING = { request: z.object({}), isForServers: true } as const
+/** Lists the claims that have a repository in a server's stores, and the stores that could not be read. */
+const CLAIMS = peerCall({ ...LISTING, about: 'volume-claims', item: claimSchema.or(namedWhySchema) })
+const COPIES = peerCall({ ...LISTING, about: 'volume-copies', item: setAsideSchema.omit({ machine: true }) })
+const DISCARD = peerCall({
+  about: 'volume-discard',
+  request: copyRequestSchema.pick({ path: true }),
+  item: z.never(),
+  isForServers: true,
+})
+
+export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
+  handleCall(CLAIMS, () => volumes.withServer(claimsHere).catch(forwardError)),
+  handleCall(COPIES, async function* (_, signal) {
+    for (const path of await volumes.machine.setAside.scan())
+      yield { path, bytes: await sizeOf(path, 'allocated', { signal, isUrgent: true }) }
+  }),
+  handleCall(DISCARD, ({ path }, signal) =>
+    volumes.machine.discard(path, signal).then(() => [], forwardError),
+  ),
+]
+
+async function claimsHere({ own, external, key }: BackupServer): Promise<(string | NamedWhy)[]> {
+  const lists = [own, ...external].map(async (store) =>
+    store.claims(await key()).then(
+      (names) => names.filter((name) => claimSchema.safeParse(name).success),
+      (error: unknown) => ({ name: store.place(), why: errorOf(error).message }),
+    ),
+  )
+  return (await Promise.all(lists)).flat()
+}
+
+/** Calls all machines at once. `silent` lists the machines whose response is missing or incomplete. */
+async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: PeerCall<object, Item>) {
+  const signal = AbortSignal.timeout(LIST_MS)
+  const items: { machine: string; item: Item }[] = []
+  const silent: NamedWhy[] = []
+  const collect = async ({ id, name, alive }: Machine): Promise<void> => {
+    if (!alive) throw new Error('it is unreachable')
+    for await (const item of await ask(id, call, {}, signal))
+      if (items.push({ machine: name, item: call.item.parse(item) }) > ITEMS_MAX)
+        throw new Error('the list is too long')
+    signal.throwIfAborted()
+  }
+  await Promise.all(
+    machines.map((one) =>
+      collect(one).catch((error: unknown) => silent.push({ name: one.name, why: errorOf(error).message })),
+    ),
+  )
+  return { items, silent }
+}
+
+export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
+  const { items, silent } = await askAll(
+    ask,
+    view().machines.filter(({ isServer }) => isServer),
+    CLAIMS,
+  )
+  const claims = new Set<string>()
+  for (const { item } of items)
+    if (typeof item === 'string') claims.add(item)
+    else if (silent.every(({ name }) => name !== item.name)) silent.push(item)
+  for (const { claim } of (await readInventory(api)).volumes) claims.delete(claim)
+  return { claims: [...claims].sort(), silent }
+}
+
+export async function setAsideCopies({ view }: BackupServer, ask: AskPeer) {
+  const { items, silent } = await askAll(ask, view().machines, COPIES)
+  return { copies: items.map(({ machine, item }) => ({ machine, ...item })), silent }
+}
+
+export async function discardCopy(
+  { api, log }: BackupServer,
+  ask: AskPeer,
+  { machine, path }: z.infer<typeof copyRequestSchema>,
+  signal: AbortSignal,
+): Promise<object> {
+  for (const volume of (await readInventory(api)).volumes) {
+    if (isWithin(volume.path, path))
+      throw new VolumeError(`${path} has the volume of ${volume.claim}`, 'delete that claim first')
+    // During a swap, the set-aside copy can be the only copy of the data.
+    if (volume.record?.order && path.startsWith(`${volume.path}.`))
+      throw new VolumeError(
+        `a job is running on ${volume.claim}`,
+        '`muster volume list` shows when it has ended',
+      )
+  }
+  await Array.fromAsync(await ask(machine, DISCARD, { path }, signal))
+  signal.throwIfAborted()
+  log('info', 'volume.discarded', { machine, path })
+  return {}
+}

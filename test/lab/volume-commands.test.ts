@@ -1,0 +1,152 @@
+/**
+ * Runs `muster volume` against the volume feature of two servers, with the real jobs, restic and file system. The
+ * Kubernetes API and the transport of peer calls are fakes.
+ */
+import { once } from 'node:events'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { execa } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
+import { FakeKubernetes } from '../../sim/volumes/kubernetes.ts'
+import { volumesFeature } from '../../src/features/volumes/feature.ts'
+import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
+import type { Feature } from '../../src/host/daemon/feature.ts'
+import type { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
+import { type PeerClient, startPeers } from '../../src/host/net/rpc/peers.ts'
+import { useDaemon } from '../cli/daemon.ts'
+import { run } from '../cli/run.ts'
+import { readyStatus } from '../host/api/fixtures.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
+
+const lab = useDaemon()
+const muster = (line: string) => run(['volume', ...line.split(' '), '--socket', lab().socket])
+async function succeeds(line: string): Promise<string> {
+  const { code, stdout, stderr } = await muster(line)
+  expect(code, stderr).toBe(0)
+  return stdout
+}
+const fails = async (line: string, message: string) =>
+  expect(await muster(line)).toMatchObject({ code: 1, stderr: expect.stringContaining(message) })
+const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: lab().directory })).stdout
+
+/** Returns a kubeconfig. */
+async function serve(kubernetes: FakeKubernetes): Promise<string> {
+  const authority = await createAuthority('volumes')
+  const { crt, key } = await sign(authority, {
+    commonName: 'test',
+    hosts: ['127.0.0.1'],
+    uses: ['server', 'client'],
+  })
+  const server = createServer({ cert: crt, key }, (request, response) => {
+    text(request)
+      .then((body) => kubernetes.handle(request.method ?? '', request.url ?? '', JSON.parse(body || 'null')))
+      .then(
+        (result) => response.end(JSON.stringify(result)),
+        ({ status }: KubernetesApiError) => response.writeHead(status ?? 500).end('{}'),
+      )
+  })
+  onTestFinished(() => server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const cluster = {
+    server: `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    'certificate-authority-data': btoa(authority.crt),
+  }
+  const user = { 'client-certificate-data': btoa(crt), 'client-key-data': btoa(key) }
+  return JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
+}
+
+/** Starts the servers `a` and `b`, and returns `a`, to which the commands go. */
+async function startServers(kubernetes: FakeKubernetes, kind = 'k3s'): Promise<Feature> {
+  const kubeconfig = await serve(kubernetes)
+  const members = ['a', 'b'].map((id) => ({
+    id,
+    name: id,
+    address: '127.0.0.1',
+    role: 'server',
+    alive: true,
+    stage: 'ready',
+  }))
+  const features = new Map<string | null, Feature>()
+  const peerOf = (self: string | null) =>
+    startPeers({ self, nodes: () => members, handlers: () => features.get(self)?.peerCalls } as never)
+  const peers: PeerClient = {
+    ask: (id, ...call) => peerOf(id).ask(id, ...call),
+    send: (id, ...call) => peerOf(id).send(id, ...call),
+  }
+  for (const self of members) {
+    kubernetes.put('nodes', {
+      metadata: { name: self.id },
+      ...{ status: { conditions: [{ type: 'Ready', status: 'True' }] } },
+    })
+    const context = {
+      ...peers,
+      self: self.id,
+      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null, s3: null } },
+      clock: SYSTEM_CLOCK,
+      log: () => undefined,
+      settings: () => ({ volumeBackupsMs: 0 }),
+      members: () => members,
+      status: () => ({ ...readyStatus(), self }),
+      distribution: () => ({ kind }),
+      kubeconfig: async () => kubeconfig,
+    }
+    const feature = volumesFeature(context as never, { destinations: () => [] } as never)
+    onTestFinished(() => void feature.stop?.())
+    features.set(self.id, feature)
+  }
+  const first = features.get('a') ?? expect.fail()
+  lab().daemon.featureRoutes = () => [...(first.routes ?? [])]
+  await lab().start()
+  return first
+}
+
+it('saves and restores a volume, discards its old copy, and gets its files after the claim is deleted', async () => {
+  const { directory } = lab()
+  const kubernetes = new FakeKubernetes()
+  const volume = localVolume('till', 'a', 'default')
+  volume.spec.local.path = `${directory}/till`
+  kubernetes.put('persistentvolumes', volume)
+  kubernetes.put('persistentvolumeclaims', { metadata: { name: 'till', namespace: 'default' } })
+  await sh(`mkdir -p a b out till/pics/[x]/empty; cd till; echo monday >books
+    cd pics/*; head -c 900K /dev/urandom >käse; chmod 4755 käse; ln -s /data/books link`)
+  const feature = await startServers(kubernetes)
+
+  expect(await succeeds('save till')).toMatch(/consistent; on b/)
+  await sh('echo tuesday >till/books')
+  await succeeds('restore till --yes')
+  expect(await sh('cat till/books till.aside-*/books')).toBe('monday\ntuesday')
+  expect(kubernetes.objects.get('persistentvolumes/pvc-till')?.spec).toEqual(volume.spec)
+
+  const aside = await sh(`echo ${directory}/till.aside-*`)
+  expect(await succeeds('list --set-aside')).toMatch(new RegExp(`^a +9\\d\\d kB +${aside}$`, 'm'))
+  expect(feature.problems?.()).toMatchObject([{ code: expect.stringContaining('volume.set-aside.') }])
+  await fails(`discard a ${directory}/till --yes`, 'has the volume of default/till')
+  await fails(`discard a ${directory}/out --yes`, 'is not a set-aside copy')
+  expect((await muster(`discard a ${aside}`)).code).toBe(2)
+  await succeeds(`discard a ${aside} --yes`)
+  expect([await sh('echo till*'), feature.problems?.()]).toEqual(['till', []])
+
+  expect(await succeeds('list --deleted')).toContain('no backups of deleted claims')
+  kubernetes.objects.delete('persistentvolumeclaims/till')
+  const output = `--output ${directory}/out`
+  await Promise.all([
+    expect(succeeds('list --deleted')).resolves.toMatch(/^default\/till\n.*\n.* consistent +a +b$/m),
+    succeeds(`get till /books ${output}/books`),
+    succeeds(`get till pics/[x]/ ${output}/pics`),
+    fails(`get till data/books ${output}/none`, 'has no data/books'),
+    fails(`get other books ${output}/none`, 'no backup of default/other was found'),
+    fails(`get till books ${output}`, 'already exists'),
+  ])
+  expect(
+    await sh('diff -r --no-dereference till/pics/* out/pics; cat out/books; ls -A out; find out -perm -4000'),
+  ).toBe('monday\nbooks\npics')
+})
+
+it('says that a cluster without Kubernetes has no volumes', async () => {
+  await startServers(new FakeKubernetes(), 'etcd')
+  const { stderr } = await muster('list')
+  expect(stderr).toContain('does not run Kubernetes')
+  expect(stderr).not.toContain('on a server')
+})
