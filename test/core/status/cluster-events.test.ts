@@ -402,3 +402,13 @@ it('a problem of the whole cluster is one event, of no machine, also where anoth
   )
   expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
+
+it('announces each set-aside copy of a volume once', () => {
+  const watcher = new Watcher()
+  watcher.look()
+  watcher.change({
+    problems: ['1', '2'].map((time) => problem({ code: `volume.set-aside.${time}`, severity: 'info' })),
+  })
+  expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared', 'problem.appeared'])
+  expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual([])
+})

@@ -88,8 +88,19 @@ it('--at takes ages and times as people write them', () => {
 })
 
 it('list marks the backups of an earlier claim, and those of a volume that has shrunk', async () => {
-const old = { ...BACKUP, id: 'a'.repeat(64), machine: 'm', volume: 'old', cluster: '', server: '', store: 'server', place: 'p' } as const
-const backups = [old, { ...old, at: old.at + 1_000, volume: 'new', bytes: 0, baseline: old.bytes }]
-lab().daemon.volumeBackups = () => ({ ok: true, backups, silent: [] })
-expect((await muster('volume list till')).stdout).toMatch(/\(shrunk\).* m +p\n.*41 MB +live.* m \(earlier claim\) +p/)
+  const old = {
+    ...BACKUP,
+    id: 'a'.repeat(64),
+    machine: 'm',
+    volume: 'old',
+    cluster: '',
+    server: '',
+    store: 'server',
+    place: 'p',
+  } as const
+  const backups = [old, { ...old, at: old.at + 1_000, volume: 'new', bytes: 0, baseline: old.bytes }]
+  lab().daemon.volumeBackups = () => ({ ok: true, backups, silent: [] })
+  expect((await muster('volume list till')).stdout).toMatch(
+    /\(shrunk\).* m +p\n.*41 MB +live.* m \(earlier claim\) +p/,
+  )
 })

@@ -251,6 +251,9 @@ it('problems name their cure, and go with it', () => {
     ['volume.unscheduled'],
     [],
   ])
+  expect(codes(on('d', unfit, { 'muster.dev/backup-command': 'true' }))).toEqual(['volume.unfit.shop/till'])
+  const sparse = { at: NOW, kind: 'live', bytes: 1, pausedMs: 0, misfit: null, isTooSparse: true } as const
+  expect(codes(on('d', { ...savedAgo(0), backup: sparse }))).toEqual(['volume.sparse.shop/till'])
   const fault = { message: 'it is full', hint: 'make room' }
   const copy = { place: 'b', fault: null, checkedAt: NOW, damage: null }
   const saved = (more: Partial<VolumeRecord>) => codes(on('d', { ...savedAgo(0), copies: [copy], ...more }))

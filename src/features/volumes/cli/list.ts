@@ -110,13 +110,20 @@ function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
 }
 
 function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
-const sorted = newestFirst(backups)
-const alike = Map.groupBy(sorted, ({ at, cluster }) => `${at} ${cluster}`)
-const rows = [...alike.values()].flatMap((copies) => copies.slice(0, 1).map((backup) => [
-timeText(backup.at), durationText(now - backup.at),
-`${sizeText(backup.bytes)}${hasShrunk(backup) ? ' (shrunk)' : ''}`, KIND_TEXT[backup.kind],
-`${backup.machine}${backup.volume === sorted[0]?.volume ? '' : ' (earlier claim)'}`,
-[...new Set(copies.map(({ place }) => place))].join(', ')]))
+  const sorted = newestFirst(backups)
+  const alike = Map.groupBy(sorted, ({ at, cluster }) => `${at} ${cluster}`)
+  const rows = [...alike.values()].flatMap((copies) =>
+    copies
+      .slice(0, 1)
+      .map((backup) => [
+        timeText(backup.at),
+        durationText(now - backup.at),
+        `${sizeText(backup.bytes)}${hasShrunk(backup) ? ' (shrunk)' : ''}`,
+        KIND_TEXT[backup.kind],
+        `${backup.machine}${backup.volume === sorted[0]?.volume ? '' : ' (earlier claim)'}`,
+        [...new Set(copies.map(({ place }) => place))].join(', '),
+      ]),
+  )
   return [
     ...(rows.length === 0
       ? ['no backup was found']

@@ -25,7 +25,15 @@ export function addVolume(program: Command, context: Context): Command {
     .summary('back up the data of apps, restore it, and move it')
     .description('Manages the backups of local persistent volumes.')
     .addHelpText('after', HELP)
-  for (const add of [addVolumeList, addVolumeSave, addVolumeRestore, addVolumeGet, addVolumeMove, addVolumeCancel, addVolumeDiscard])
+  for (const add of [
+    addVolumeList,
+    addVolumeSave,
+    addVolumeRestore,
+    addVolumeGet,
+    addVolumeMove,
+    addVolumeCancel,
+    addVolumeDiscard,
+  ])
     add(volume, context)
   return volume
 }

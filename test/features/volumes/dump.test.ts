@@ -1,0 +1,32 @@
+import { expect, it, vi } from 'vitest'
+import { dump } from '../../../src/features/volumes/backup-server/dump.ts'
+import { COMMAND, CONTAINER, policyOf } from '../../../src/features/volumes/core/policy.ts'
+
+it('runs the dump in the container that the annotation names', async () => {
+  const containers = ['web', 'postgres'].map((name) => ({ name, volumeMounts: [{ name: 'data' }] }))
+  const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+  const pod = {
+    metadata: { name: 'till-1', namespace: 'shop' },
+    spec: { volumes, containers },
+    status: { phase: 'Running' },
+  }
+  const server = {
+    api: { request: async () => JSON.stringify({ items: [pod] }) },
+    exec: vi.fn(async (_target: object) => 7),
+  }
+  const dumpIn = (container: string) => {
+    const { method } = policyOf({ [COMMAND]: 'pg_dump', [CONTAINER]: container })
+    return dump(
+      server as never,
+      'shop/till',
+      method?.kind === 'dump' ? method : expect.fail(),
+      new AbortController().signal,
+    )
+  }
+  for (const container of ['', 'postgres']) expect(await dumpIn(container)).toMatchObject({ printedBytes: 7 })
+  await expect(dumpIn('db')).rejects.toThrow('no running container named db')
+  expect(server.exec.mock.calls.map(([target]) => target)).toMatchObject([
+    { container: 'web' },
+    { container: 'postgres' },
+  ])
+})
