@@ -8,6 +8,7 @@ import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -184,6 +185,3 @@ const showable = (value: unknown): unknown => (isArguments(value) ? withoutSecre
 
 const isArguments = (value: unknown): value is K3sArguments =>
   isRecord(value) && Array.isArray(value.args) && isRecord(value.env)
-
-const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -4,6 +4,7 @@ import { stringify } from 'yaml'
 import { clusterKeys } from '../../config/cluster/cluster-keys.ts'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import { isRecord } from '../../host/base/files/json.ts'
 
 export interface SettingChange {
   readonly key: string
@@ -26,7 +27,7 @@ interface Both {
 /** Compares the `real` values but reports the redacted `shown` values, in which different secrets look alike. */
 function differing(key: string, real: Both, shown: Both): SettingChange[] {
   if (isDeepStrictEqual(real.from, real.to)) return []
-  if (!isMap(real.from ?? real.to) || !isMap(real.to ?? real.from))
+  if (!isRecord(real.from ?? real.to) || !isRecord(real.to ?? real.from))
     return [{ key, from: shown.from ?? null, to: shown.to ?? null }]
   const at = ({ from, to }: Both, name: string): Both => ({ from: inside(from, name), to: inside(to, name) })
   const names = new Set([...Object.keys(real.from ?? {}), ...Object.keys(real.to ?? {})])
@@ -35,10 +36,7 @@ function differing(key: string, real: Both, shown: Both): SettingChange[] {
   )
 }
 
-const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
-const inside = (value: unknown, name: string): unknown => (isMap(value) ? value[name] : undefined)
+const inside = (value: unknown, name: string): unknown => (isRecord(value) ? value[name] : undefined)
 
 /** Formats a change as `key: old → new`. A list gets one line per added or removed item. */
 export function settingChangeLines({ key, from, to }: SettingChange): string[] {

@@ -3,7 +3,6 @@ import { ConfigError, locationText } from '../../config/config-error.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
-import { NetworkError } from '../../host/net/p2p/errors.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
 import { CliError, EXIT, UsageError } from './errors.ts'
 
@@ -40,7 +39,7 @@ export function failureOf(error: unknown): Failure | null {
     return { ...last, explanations: [...explanations, ...last.explanations] }
   }
   if (error instanceof NoDaemonError) return failure(EXIT.noDaemon, error)
-  return error instanceof HintedError || error instanceof NetworkError ? failure(EXIT.failed, error) : null
+  return error instanceof HintedError ? failure(EXIT.failed, error) : null
 }
 
 const failure = (

@@ -8,6 +8,7 @@ import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { textLines } from '../base/files/text-lines.ts'
+import { readLimited } from '../base/read-limited.ts'
 import { errorSchema } from './answer-schemas.ts'
 import { DaemonApiError, NoDaemonError } from './errors.ts'
 import type { ApiIssuer } from './request-schemas.ts'
@@ -198,20 +199,11 @@ const overSocket = (socketPath: string): DaemonTransport => ({
 })
 
 async function textOf(response: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = []
-  let length = 0
-  try {
-    for await (const chunk of response) {
-      const bytes = Buffer.from(chunk)
-      length += bytes.length
-      if (length > RESPONSE_BYTES_MAX) throw invalidResponse('it is too long')
-      chunks.push(bytes)
-    }
-  } catch (error) {
-    if (error instanceof DaemonApiError) throw error
+  const bytes = await readLimited(response, RESPONSE_BYTES_MAX).catch((error: unknown) => {
     throw connectionLost(error)
-  }
-  return Buffer.concat(chunks).toString('utf8')
+  })
+  if (bytes === null) throw invalidResponse('it is too long')
+  return bytes.toString('utf8')
 }
 
 function jsonOf(text: string): unknown {

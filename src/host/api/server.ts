@@ -1,10 +1,11 @@
 /** Serves the local HTTP API on a Unix socket. Only its file permissions (root, group `muster`) control access. */
-import { chmodSync, chownSync, lstatSync, readFileSync, unlinkSync } from 'node:fs'
+import { chmodSync, chownSync, lstatSync, unlinkSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { connect } from 'node:net'
 import { dirname } from 'node:path'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
+import { readTextOrNull } from '../base/files/read.ts'
 import { ApiServerError } from './errors.ts'
 import { allRoutes, type RouteOptions } from './handlers.ts'
 import { closeGently, httpServer } from './http.ts'
@@ -65,14 +66,8 @@ function allowGroup(socketPath: string, groupFile: string): void {
 }
 
 function groupId(groupFile: string): number | null {
-  let text: string
-  try {
-    text = readFileSync(groupFile, 'utf8')
-  } catch {
-    return null
-  }
-  const fields = text
-    .split('\n')
+  const fields = readTextOrNull(groupFile)
+    ?.split('\n')
     .find((line) => line.startsWith(`${GROUP}:`))
     ?.split(':')
   return fields?.[2] !== undefined && /^[0-9]+$/.test(fields[2]) ? Number(fields[2]) : null

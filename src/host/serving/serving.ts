@@ -1,6 +1,5 @@
 /** Connects the serving checks (core/serving) to this machine, to Kubernetes and to the other members. */
 
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
@@ -20,7 +19,8 @@ import {
 import type { StatusNode } from '../../core/status/status.ts'
 import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
-import { jsonOrNull } from '../base/files/json.ts'
+import { readJsonFile } from '../base/files/json.ts'
+import { readTextOrNull } from '../base/files/read.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
@@ -71,14 +71,6 @@ const SURVEY_CALL = peerCall({
 })
 const WRONG_IMAGE = { state: 'refused', reason: 'the server does not know this sandbox image' } as const
 
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
-  }
-}
-
 export function startServing(options: ServingOptions): Serving {
   const path = join(options.stateDirectory, 'serving-baseline.json')
   const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
@@ -96,7 +88,7 @@ export function startServing(options: ServingOptions): Serving {
       probeFromLan: (port) => probeFromLan(options, port),
       saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
     },
-    baselineSchema.safeParse(jsonOrNull(readOrEmpty(path))).data ?? null,
+    readJsonFile(path, baselineSchema),
   )
   const onError = (_: unknown, failures: number): number => backOffMs(failures, 2_000, 15_000)
   const checking = new ControllerLoop({ reconcile: () => checks.reconcile(), onError })
@@ -131,7 +123,8 @@ function sandboxImage({ settings, dataDirectory }: ServingOptions): string | nul
     settings().distribution === 'k0s'
       ? ['/run/k0s/containerd-cri.toml', '/etc/k0s/containerd.toml']
       : [join(dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'agent/etc/containerd/config.toml')]
-  return /^\s*sandbox(?:_image)?\s*=\s*["']([^"']+)/m.exec(paths.map(readOrEmpty).join('\n'))?.[1] ?? null
+  const text = paths.map((path) => readTextOrNull(path) ?? '').join('\n')
+  return /^\s*sandbox(?:_image)?\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? null
 }
 
 /** Only k3s' load balancer is watched. A NodePort may be closed on purpose, and there is no baseline to tell. */

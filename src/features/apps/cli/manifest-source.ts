@@ -1,5 +1,4 @@
 /** Reads, decodes and validates a manifest from a file, a URL or stdin. */
-import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { basename } from 'node:path'
 import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
@@ -9,6 +8,7 @@ import type { ConfigIssue } from '../../../config/config-error.ts'
 import { MANIFEST_BYTES_MAX, readManifest } from '../../../config/manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 
@@ -23,9 +23,6 @@ export interface GivenManifest {
 
 const DOWNLOAD_MS = 5 * 60_000
 
-export const sumOf = (content: Uint8Array | string): string =>
-  createHash('sha256').update(content).digest('hex')
-
 export async function manifestFrom(
   source: string,
   checksum: string | undefined,
@@ -38,10 +35,10 @@ export async function manifestFrom(
     url === null ? (source === '-' ? 'the standard input' : source) : `${url.origin}${url.pathname}`
   const wanted = checksum === undefined ? null : checksumOf(checksum, fileName ?? '-')
   const bytes = url === null ? await read(source, label, context) : await download(source, context)
-  if (wanted !== null && wanted !== sumOf(bytes))
+  if (wanted !== null && wanted !== sha256Hex(bytes))
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${label} has the checksum ${sumOf(bytes)}, not ${wanted}`,
+      `${label} has the checksum ${sha256Hex(bytes)}, not ${wanted}`,
       'check that both belong to the same version',
     )
   const reading = readManifest(bytes, label)
@@ -52,7 +49,7 @@ export async function manifestFrom(
   return {
     fileName,
     text: reading.text,
-    sha256: sumOf(reading.text),
+    sha256: sha256Hex(reading.text),
     objects: reading.objects.map(appObjectOf),
   }
 }

@@ -7,6 +7,7 @@ import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { dropUnusedImages } from './app-images.ts'
 import {
   type AppOptions,
@@ -20,10 +21,9 @@ import {
   withAppOptions,
 } from './change-app.ts'
 import { fateOf } from './deletions.ts'
-import { sumOf } from './manifest-source.ts'
 
 const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
-export const NO_OBJECTS_SHA256 = sumOf(NO_OBJECTS)
+export const NO_OBJECTS_SHA256 = sha256Hex(NO_OBJECTS)
 
 const HELP = `
 All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them and asks for

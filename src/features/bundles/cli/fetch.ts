@@ -14,9 +14,10 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import { errorCode } from '../../../core/base/error-text.ts'
+import { errorText } from '../../../core/base/error-text.ts'
 import type { PartOf } from '../../../host/api/route.ts'
 import { sha256Of } from '../../../host/base/files/checksum.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
 
 const HELP = `
@@ -71,13 +72,8 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
 }
 
 /** Returns the file's checksum, null if the file does not exist, or an empty string if it is unreadable. */
-async function checksumOf(path: string): Promise<string | null> {
-  try {
-    return await sha256Of(path)
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return null
-    return ''
-  }
+function checksumOf(path: string): Promise<string | null> {
+  return nullIfMissing(sha256Of(path)).catch(() => '')
 }
 
 async function download(
@@ -98,7 +94,7 @@ async function download(
     await rm(beside, { force: true })
     if (leaving.aborted)
       throw new CliError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
-    const why = error instanceof Error ? error.message : String(error)
+    const why = errorText(error)
     throw new CliError(
       'MUSTER_E_REFUSED',
       `cannot write ${file}: ${why}`,

@@ -185,18 +185,12 @@ export interface RebooterWatchOptions {
   readonly shell: Shell
   readonly isAllowed: boolean
   readonly log: WriteLog
-  readonly againMs?: number
 }
 
 /** The interval between scans, because an updater can be installed later or re-enabled by a package update. */
 const RESCAN_MS = 10 * 60_000
 
-export function watchRebooters({
-  shell,
-  isAllowed,
-  log,
-  againMs = RESCAN_MS,
-}: RebooterWatchOptions): RebooterWatch {
+export function watchRebooters({ shell, isAllowed, log }: RebooterWatchOptions): RebooterWatch {
   let inCluster: ClusterRebooters | null = null
   let found: readonly Rebooter[] = []
   const scan = async (): Promise<void> => {
@@ -210,10 +204,10 @@ export function watchRebooters({
     found = await findRebooters(shell)
   }
   const loop = new ControllerLoop({
-    reconcile: () => scan().then(() => againMs),
+    reconcile: () => scan().then(() => RESCAN_MS),
     onError(error) {
       log('warn', 'rebooter.unknown', { message: String(error) })
-      return againMs
+      return RESCAN_MS
     },
   })
   return {
