@@ -122,7 +122,7 @@ step('without a keeper, recovery takes the recovery key', async () => {
   await endTang()
   await bootOnce('recovery')
   await a.powerOn()
-  await a.shows('COS_PERSISTENT is shut')
+  await a.shows('COS_PERSISTENT is locked')
   await a.run(`echo ${site.read('recovery-key')} | muster disk open && e2fsck -p /dev/mapper/muster-data`)
   await a.run('mount LABEL=COS_OEM /run/muster-disk/clear')
   endTang = site.startTang()

@@ -268,7 +268,7 @@ function propose(
   if (root === null)
     return {
       message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
-      hint: 'rotate the token, or start a new cluster',
+      hint: 'form a new cluster, and restore a backup into it (docs/recovery.md)',
     }
   const era: ClusterGeneration = { start, operator: null, confirmations: [] }
   setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)

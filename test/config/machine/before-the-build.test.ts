@@ -109,7 +109,7 @@ describe('the machine’s part of a cloud-config', () => {
     expect(stdout).toMatch(
       /`muster image build` would refuse the file:\n.*a.yaml:3: runcmd.0: runs at every boot/,
     )
-    expect(stdout).toMatch(/not checked: .*what netplan and cloud-init say/)
+    expect(stdout).toMatch(/not checked: .*validation by netplan and cloud-init/)
     expect(code).toBe(0)
     const twice = files.write('b.yaml', THREE_MACHINES.replace('.12/24', '.11/24'))
     expect((await run(['config', 'check', twice])).stdout).toContain('is also the address of one')

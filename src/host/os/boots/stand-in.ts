@@ -70,7 +70,10 @@ const partitionsIn = (text: string): Partition[] =>
 function inRecovery(why: string | null, partitions: readonly Partition[]): StandIn {
   const found = partitions
     .filter(({ state }) => state !== 'sound')
-    .map(({ label, state }) => `${label} ${state === 'repaired' ? 'was' : 'is'} ${state}`)
+    .map(
+      ({ label, state }) =>
+        `${label} ${state === 'repaired' ? 'was' : 'is'} ${state === 'shut' ? 'locked' : state}`,
+    )
   const disk = found.length === 0 ? 'its file systems are intact' : found.join(', ')
   return {
     code: 'boot.recovery',
