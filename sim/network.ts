@@ -10,7 +10,7 @@ import type { NodeId } from '../src/core/base/ids.ts'
 import type { Event } from '../src/core/events.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../src/core/protocol.ts'
 import { limitsOfPeer, type PeerLimits } from '../src/host/base/rate-limit.ts'
-import { STRANGERS_MAX } from '../src/host/net/p2p/connections/connection-limit.ts'
+import { NON_MEMBER_CONNECTIONS_MAX } from '../src/host/net/p2p/connections/connection-limit.ts'
 import { AGE_MAX_MS, FRAMES_MAX } from '../src/host/net/p2p/streams/send-queue.ts'
 import { type Random, randomFrom } from './random.ts'
 import { createRelays } from './relays.ts'
@@ -188,7 +188,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const connections: number[] = []
   const isFull = ({ index }: Endpoint): boolean => {
     const members = world.machines[index]?.state?.durable.certified?.plan.members.length ?? 0
-    return isCrowd && (connections[index] ?? 0) >= members + (plan.strangersMax ?? STRANGERS_MAX)
+    return isCrowd && (connections[index] ?? 0) >= members + (plan.strangersMax ?? NON_MEMBER_CONNECTIONS_MAX)
   }
   const count = (link: Link, change: 1 | -1): void => {
     for (const { to } of link.lanes) connections[to.index] = (connections[to.index] ?? 0) + change

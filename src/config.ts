@@ -38,7 +38,7 @@ import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
-export { encryptionOf, keepClearCopy } from './config/machine/at-boot.ts'
+export { encryptionOf, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {
   carriedError,
   EXPOSURE_HINT,
@@ -243,7 +243,7 @@ function tokenText(
     return { text: kairos.draft.token, place: kairos.place('p2p.network_token'), isKairos: true }
   }
   const isKnown =
-    muster.mayBeMeant('token') || muster.mayBeMeant('token_file') || kairos.isFaulty('p2p.network_token')
+    muster.mayBeSet('token') || muster.mayBeSet('token_file') || kairos.isFaulty('p2p.network_token')
   if (!isKnown) errors.push(missingToken(documents, kairos))
   return null
 }

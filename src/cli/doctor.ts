@@ -11,7 +11,7 @@ import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText, stageText } from '../host/api/status-text.ts'
 import {
   CHECK_NAMES,
-  CHECKS_BESIDE_MESH,
+  CHECKS_WHILE_RUNNING,
   type CheckName,
   runCheck,
 } from '../host/observe/preflight/checks.ts'
@@ -74,7 +74,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
           tokenCheck(config),
           ...(await machineChecks(
             config,
-            status === null && !hasMesh(config) ? CHECK_NAMES : CHECKS_BESIDE_MESH,
+            status === null && !hasMesh(config) ? CHECK_NAMES : CHECKS_WHILE_RUNNING,
           )),
           ...(status === null
             ? [...(await checkKubernetesProgram(config)), await checkListenAddresses(config.listen)]

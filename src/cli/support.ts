@@ -10,7 +10,7 @@ import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
-import { turnsFor } from '../host/base/turns.ts'
+import { limitConcurrency } from '../host/base/turns.ts'
 import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/support/offline-support.ts'
 import {
   type ConfigOption,
@@ -90,7 +90,7 @@ async function support(
         remark(`not in the archive: ${error.message}`)
       }
     }
-    const limited = turnsFor(CONCURRENCY)
+    const limited = limitConcurrency(CONCURRENCY)
     await Promise.all(members.map((node) => limited(() => ask(node))))
   }
   if (leaving.aborted) return

@@ -10,7 +10,7 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'
 import * as z from 'zod'
 import { compareText, type Millis, type NodeId } from './base/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from './base/timing.ts'
+import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from './base/timing.ts'
 
 /** The size limit for a shared file. It is larger than any OS image. */
 export const ARTEFACT_BYTES_MAX = 16 * 1024 ** 3
@@ -151,10 +151,10 @@ function bestOf(
   return equals.find(({ id }) => id === first)
 }
 
-/** Whether this node may start downloading. Competing nodes start in hash order, CONTENT_TURN_MS apart. */
+/** Whether this node may start downloading. Competing nodes start in hash order, DOWNLOAD_STAGGER_MS apart. */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true
   const place = originOrder(sha256, [self, ...able]).indexOf(self)
-  return now - idleSince >= place * CONTENT_TURN_MS
+  return now - idleSince >= place * DOWNLOAD_STAGGER_MS
 }

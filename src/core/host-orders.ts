@@ -7,7 +7,7 @@ import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus
 import { distributionOrder } from './datastore/distribution.ts'
 import { guardedCommandOrder } from './guarded-commands/guarded-command.ts'
 import { disconnectRevoked } from './membership/departure.ts'
-import { tellNetworkSecret } from './membership/secrets.ts'
+import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
 import { meshOrder, meshOrderText } from './mesh-order.ts'
 import { osOrder } from './os/os-rollout-step.ts'
@@ -18,7 +18,7 @@ export function giveHostOrders(step: Step): void {
   orderSlots(step)
   orderGuardedCommand(step)
   disconnectRevoked(step)
-  tellNetworkSecret(step)
+  passNetworkSecret(step)
 }
 
 /** Updates the desired mesh and distribution state. To save CPU, each is rebuilt only if its inputs changed. */

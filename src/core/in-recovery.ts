@@ -29,7 +29,7 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
 }
 
 /** Returns true in the recovery system, and reports that at once, so that a new peer does not count it as alive. */
-export function meetsRecovery({ state, now }: Step): boolean {
+export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
   state.sharedProblems.tellAt = now
   state.problemsAt = now

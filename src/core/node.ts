@@ -19,7 +19,7 @@ import type { Crypto } from './base/crypto.ts'
 import { assertNever, type Millis, term } from './base/ids.ts'
 import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
-import { MESH_PATIENCE_MS } from './base/timing.ts'
+import { MESH_WAIT_MS } from './base/timing.ts'
 import { bootstrapDeadlines, startBootstrap, tickBootstrap } from './bootstrap/bootstrap.ts'
 import { startJoining } from './bootstrap/joining.ts'
 import { blocksBootstrap } from './bootstrap/refusal.ts'
@@ -81,10 +81,10 @@ import {
 } from './guarded-commands/guarded-command.ts'
 import { startGuardedCommand } from './guarded-commands/phase.ts'
 import { giveHostOrders } from './host-orders.ts'
-import { isAboutRecovery, meetsRecovery, onlyReports } from './in-recovery.ts'
-import { lockResultTold } from './locks/lock-result.ts'
+import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
+import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
-import { askToLeave, disconnectRevoked, mayHear, tellRemoved } from './membership/departure.ts'
+import { acceptsMessageFrom, askToLeave, disconnectRevoked, notifyRemoved } from './membership/departure.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
 import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
 import { membershipDeadlines, startMembership, tickMembership } from './membership/server-replacement.ts'
@@ -229,19 +229,19 @@ function handleEvent(step: Step, event: Event): void {
       const message = fromOldMessage(event.message)
       if (isAboutRecovery(step, event.from, message)) return
       noteAlive(step, event.from)
-      if (isCompatibleMessage(state, event.from, message) && mayHear(step, event.from, message))
+      if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message))
         handleMessage(step, event.from, message, factsNow)
       return
     }
     case 'connected':
       state.links.set(event.peer, now)
-      if (meetsRecovery(step)) return
+      if (announceRecovery(step)) return
       noteAlive(step, event.peer)
       state.heartbeats.sentFacts = ''
       handleConnected(step, event.peer)
       voterConnected(step, event.peer)
       recallFrom(step, event.peer)
-      tellRemoved(step, event.peer)
+      notifyRemoved(step, event.peer)
       disconnectRevoked(step, event.peer)
       return
     case 'disconnected':
@@ -467,12 +467,12 @@ function showChanges(step: Step): void {
 function isMeshedNow(step: Step): boolean {
   const { state, now } = step
   if (!isMember(state) || state.meshUpAt === null) return false
-  return now >= state.meshUpAt + MESH_PATIENCE_MS || !isAnyUnreachable(state, now)
+  return now >= state.meshUpAt + MESH_WAIT_MS || !isAnyUnreachable(state, now)
 }
 
 function factsNow(step: Step): NodeFacts {
   const { state, now } = step
-  const { outcome, decline, landing, ran } = lockResultTold(state)
+  const { outcome, decline, landing, ran } = lockResultReport(state)
   const far = farServers(state)
   const system = osReport(state, now)
   const serving = servingReport(state)

@@ -31,7 +31,7 @@ import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
 import { handleGenerationShare } from './generations/enter-generation.ts'
 import { handleGenerationPull, seeGeneration } from './generations/generations.ts'
-import { handleSurvey, handleSurveyWord } from './generations/recover.ts'
+import { handleSurvey, handleSurveyAnswer } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
@@ -132,7 +132,7 @@ export function handleMessage(
       handleSurvey(step, from, message)
       return
     case 'survey.word':
-      handleSurveyWord(step, from, message)
+      handleSurveyAnswer(step, from, message)
       return
     case 'lead':
       handleLeaderHeartbeat(step, from, message, factsOf(step))

@@ -7,7 +7,7 @@ import { type ClusterAccess, FirstContext } from '../../src/cli/image/first-cont
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { makeToken } from '../../src/core/base/token.ts'
-import type { HeardMember } from '../../src/tools/pxe/serve.ts'
+import type { ConnectedMember } from '../../src/tools/pxe/serve.ts'
 
 let directory: string
 let contexts: string
@@ -22,13 +22,13 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(directory, { recursive: true }))
 
-const member = (number: number, isInstalledHere = true): HeardMember => ({
+const member = (number: number, isInstalledHere = true): ConnectedMember => ({
   id: makeOperatorKey(join(directory, 'machines', `${number}.pem`)).operator,
   ...{ name: `node-${number}`, role: 'server', address: `10.86.0.${number}`, ip: `192.0.2.${number}` },
   isInstalledHere,
 })
 
-async function adviceAfter(...members: readonly HeardMember[]): Promise<string> {
+async function adviceAfter(...members: readonly ConnectedMember[]): Promise<string> {
   const first = new FirstContext({ behindSudo: null, contexts }, cluster)
   for (const each of members) first.hear(each)
   return (await first.advice()).join('\n')

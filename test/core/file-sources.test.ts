@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../src/core/base/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from '../../src/core/base/timing.ts'
+import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from '../../src/core/base/timing.ts'
 import {
   artefactSchema,
   chooseSource,
@@ -77,7 +77,7 @@ describe('a node takes an artefact', () => {
     const far = whole(1, { isFar: true })
     expect(choose(0, [far, holder(2)])).toEqual(from(1))
     expect(choose(2, [far, holder(0)]).kind).toBe('none')
-    expect(choose(2, [far, holder(0)], idleFor(CONTENT_TURN_MS))).toEqual(from(1))
+    expect(choose(2, [far, holder(0)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual(from(1))
     expect(choose(2, [far, holder(0, { bytes: 1 })], { source: at(1) })).toEqual(from(0))
     const busy = holder(0, { bytes: 1, followers: FOLLOWERS_MAX })
     expect(choose(2, [far, busy], { source: at(1) }), 'no free one near').toEqual(from(1))
@@ -96,8 +96,8 @@ describe('the origin is asked', () => {
     expect(new Set(firsts).size).toBe(NODES.length)
     expect(choose(0, [holder(1), holder(2)])).toEqual({ kind: 'origin' })
     expect(choose(1, [holder(0), holder(2)]).kind).toBe('none')
-    expect(choose(1, [holder(0), holder(2)], idleFor(CONTENT_TURN_MS))).toEqual({ kind: 'origin' })
-    expect(choose(2, [holder(0), holder(1)], idleFor(CONTENT_TURN_MS)).kind).toBe('none')
+    expect(choose(1, [holder(0), holder(2)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual({ kind: 'origin' })
+    expect(choose(2, [holder(0), holder(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
   })
 
   it('by nobody before the others had a moment to say what they have', () => {

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { isInRecovery } from '../../src/core/consensus/heartbeats.ts'
-import { isAboutRecovery, meetsRecovery, onlyReports } from '../../src/core/in-recovery.ts'
+import { announceRecovery, isAboutRecovery, onlyReports } from '../../src/core/in-recovery.ts'
 import type { StandIn } from '../../src/core/state.ts'
 import { clusterEventsOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
@@ -54,7 +54,7 @@ describe('one event', async () => {
   test('is never read in recovery, and only there does a connection make it report', () => {
     const steps = [machine, other].map((actor) => copyOf(actor, stage.now).step())
     expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
-    expect(steps.map(meetsRecovery)).toEqual([true, false])
+    expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
   test('from a machine’s own system ends its recovery at once, but no other problem of it', () => {

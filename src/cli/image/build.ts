@@ -12,7 +12,12 @@ import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
 import { ownDebianArchitecture, PROCESSORS } from '../../tools/system/architectures.ts'
-import { buildLacks, buildTools, type SystemOptions, withSystem } from '../../tools/system/build.ts'
+import {
+  buildTools,
+  missingBuildDependencies,
+  type SystemOptions,
+  withSystem,
+} from '../../tools/system/build.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { personOf } from '../sites/person.ts'
@@ -84,7 +89,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
-  needDiskTools(PROCESSORS[arch].node, buildTools(arch), buildLacks(arch))
+  needDiskTools(PROCESSORS[arch].node, buildTools(arch), missingBuildDependencies(arch))
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })

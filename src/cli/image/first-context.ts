@@ -11,7 +11,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import type { ClusterOnDisk, HeardMember } from '../../tools/pxe/serve.ts'
+import type { ClusterOnDisk, ConnectedMember } from '../../tools/pxe/serve.ts'
 import { CliError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, readContexts } from '../sites/contexts-file.ts'
@@ -32,9 +32,9 @@ const FIRST_MEMBERS_MAX = 3
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
-  readonly #heard = new Map<NodeId, HeardMember>()
+  readonly #heard = new Map<NodeId, ConnectedMember>()
   /** The members that this run has added to the context. */
-  readonly #trusted = new Map<NodeId, HeardMember>()
+  readonly #trusted = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null
 
@@ -43,7 +43,7 @@ export class FirstContext {
     this.#cluster = cluster
   }
 
-  hear(member: HeardMember): void {
+  hear(member: ConnectedMember): void {
     this.#heard.set(member.id, member)
     void this.#writes.run(() =>
       this.#trust(member).catch((error: unknown) => {
@@ -96,7 +96,7 @@ export class FirstContext {
     return ['If the machines’ screens show these IDs, type this without sudo:', words.join(' ')]
   }
 
-  async #trust(member: HeardMember): Promise<void> {
+  async #trust(member: ConnectedMember): Promise<void> {
     const { token, address, port } = this.#cluster
     const isChanged = this.#trusted.get(member.id)?.ip !== member.ip
     const isFull = this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)

@@ -2,7 +2,7 @@
 import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { turnsFor } from '../../host/base/turns.ts'
+import { limitConcurrency } from '../../host/base/turns.ts'
 import { UsageError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import type { WithConfig } from '../image/with-config.ts'
@@ -39,7 +39,7 @@ export async function configChanges(
       'these images have different cloud-configs',
       'build all images from the same cloud-config',
     )
-  const limited = turnsFor(CONCURRENCY)
+  const limited = limitConcurrency(CONCURRENCY)
   const ask = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))
   const answers = nodes

@@ -140,7 +140,7 @@ export function checkedKubernetes(
     const age = ageError(version)
     if (age !== null) bootstrapErrors.push({ ...place, ...age })
   }
-  if (artefacts.length > 0 && version === null && !muster.mayBeMeant('distribution.version')) {
+  if (artefacts.length > 0 && version === null && !muster.mayBeSet('distribution.version')) {
     errors.push({
       ...muster.place('distribution.download'),
       message: `says where to get ${kind}, but muster.distribution.version does not say which release it is`,
@@ -266,7 +266,7 @@ function readKubevip(
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)
   if (eip === null || eip === undefined) {
     const named = (['interface', 'mode', 'version', 'image'] as const).find((key) => given[key] !== undefined)
-    if (named !== undefined && !muster.mayBeMeant('distribution.kubevip.eip')) {
+    if (named !== undefined && !muster.mayBeSet('distribution.kubevip.eip')) {
       errors.push({
         ...muster.place(`distribution.kubevip.${named}`),
         message: 'has no effect without distribution.kubevip.eip',

@@ -160,7 +160,7 @@ function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings[
 function distributionKind({ muster, kairos }: KubernetesInputs): DistributionKind | null {
   const kind = muster.values.distribution?.kind
   if (kind !== undefined) return kind
-  if (muster.mayBeMeant('distribution.kind')) return null
+  if (muster.mayBeSet('distribution.kind')) return null
   return kairos.draft.kind ?? DISTRIBUTION_DEFAULTS.kind
 }
 
@@ -224,7 +224,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
   }
   if (own !== undefined) return own
   if (fromKairos === null) {
-    if (!muster.mayBeMeant('expect')) {
+    if (!muster.mayBeSet('expect')) {
       errors.push({
         ...NOWHERE,
         key: 'muster.expect',

@@ -13,8 +13,8 @@ import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 import { numberOf } from '../reading/values.ts'
 import {
-  asksForNothing,
   emptyDraft,
+  isEmptyOrFalse,
   KAIROS_BLOCKS,
   KAIROS_SYNONYMS,
   KAIROS_TABLE,
@@ -75,7 +75,7 @@ export function readKairosBlocks(
     if (becomes !== null && named(becomes)) continue
     const place = found?.place ?? { file: null, line: null, key }
     if (entry.isIdle?.(draft)) {
-      if (!asksForNothing(found?.value))
+      if (!isEmptyOrFalse(found?.value))
         warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       continue
     }
@@ -91,7 +91,7 @@ export function readKairosBlocks(
   return {
     draft,
     warnings,
-    given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !asksForNothing(given.get(key)?.value)),
+    given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !isEmptyOrFalse(given.get(key)?.value)),
     place: (key) => given.get(key)?.place ?? { file: null, line: null, key },
     isFaulty: (key) =>
       errors.slice(before).some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),

@@ -130,12 +130,12 @@ const flag = (
 /** Defines a key that muster ignores with a warning. False and empty values cause no warning. */
 const ignored = (key: string, hint: string): KairosEntry =>
   entry(key, null, 'any value', z.unknown(), (value, _draft, warn) => {
-    if (asksForNothing(value)) return
+    if (isEmptyOrFalse(value)) return
     warn('config.ignored', 'has no effect in muster and is ignored', hint)
   })
 
-export function asksForNothing(value: unknown): boolean {
-  if (typeof value === 'object' && value !== null) return Object.values(value).every(asksForNothing)
+export function isEmptyOrFalse(value: unknown): boolean {
+  if (typeof value === 'object' && value !== null) return Object.values(value).every(isEmptyOrFalse)
   return value === undefined || value === null || value === false || value === ''
 }
 

@@ -61,7 +61,7 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (isRecovery) return errors
   rename(machine, config)
-  keepClearCopy(root)
+  updateUnencryptedCopy(root)
   return errors
 }
 
@@ -74,7 +74,7 @@ export const encryptionOf = (root: string) =>
   null
 
 /** Updates the unencrypted copy of /oem that the machine uses until its disk is unlocked. */
-export function keepClearCopy(root: string): void {
+export function updateUnencryptedCopy(root: string): void {
   if (!isEncrypted(root)) return
   const { clear } = diskPlaces(root)
   const errors: ConfigIssue[] = []

@@ -9,7 +9,7 @@ const FORMAT_HINT =
 export const NO_IMPORTS = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
 
 /** Keys that are ignored with a warning, each with the reason. */
-export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
+export const IGNORED_CLOUD_KEYS: ReadonlyMap<string, string> = new Map([
   ['package_update', PACKAGES_HINT],
   ['package_upgrade', PACKAGES_HINT],
   ['package_reboot_if_required', PACKAGES_HINT],
@@ -23,7 +23,7 @@ export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Unsupported keys, each with an alternative. They are rejected because the machine would lack what they request. */
-export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
+export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
   ['user', NO_DEFAULT],
   ['password', NO_DEFAULT],
   ['ssh_import_id', NO_IMPORTS],

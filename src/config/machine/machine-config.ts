@@ -7,7 +7,7 @@ import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
-import { checkCommands, NEEDLESS_KEYS, NO_IMPORTS, WHAT_INSTEAD } from './cloud-habits.ts'
+import { checkCommands, IGNORED_CLOUD_KEYS, NO_IMPORTS, UNSUPPORTED_KEYS } from './cloud-habits.ts'
 import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
 import { checkPasswords, chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
@@ -152,7 +152,7 @@ export interface MachinePart {
 /** Lists the top-level keys that muster does not support, each with a hint if one is known. */
 function otherKeys(document: ConfigDocument): { key: string; fix: string | null }[] {
   const ours = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
-  const known = [...ours, ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
+  const known = [...ours, ...KAIROS_BLOCKS, ...IGNORED_CLOUD_KEYS.keys()]
   const unknown = [...new Set(document.topKeys())]
     .filter((key) => !known.includes(key))
     .slice(0, REPORTED_KEYS_MAX)
@@ -161,7 +161,7 @@ function otherKeys(document: ConfigDocument): { key: string; fix: string | null 
   )
   return unknown.map((key) => ({
     key,
-    fix: WHAT_INSTEAD.get(key) ?? meantFor(key, [...ours, ...misplaced]),
+    fix: UNSUPPORTED_KEYS.get(key) ?? meantFor(key, [...ours, ...misplaced]),
   }))
 }
 
@@ -176,7 +176,7 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
     if (fix !== null)
       errors.push({
         ...document.place([key]),
-        message: WHAT_INSTEAD.has(key) ? 'cannot work in muster’s image' : UNREAD,
+        message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNREAD,
         hint: fix,
       })
   const written = Object.fromEntries(
@@ -211,7 +211,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const unread = otherKeys(document).flatMap(({ key, fix }) => (fix === null ? key : []))
   const warnIgnored = (path: readonly PropertyKey[], why: string) =>
     into(warnings)(path, 'has no effect in muster’s image', why)
-  for (const [key, why] of NEEDLESS_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
+  for (const [key, why] of IGNORED_CLOUD_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
   for (const key of unread) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
   const defaultIndex = [written.users].flat().indexOf('default')
   if (defaultIndex !== -1)

@@ -14,7 +14,7 @@ export interface MergedConfig {
   /** Whether any file sets the key, even to an invalid value. */
   isNamed(key: string): boolean
   /** Whether the key may be set but invalid, misspelled or unreadable. An error has then been reported already. */
-  mayBeMeant(key: string): boolean
+  mayBeSet(key: string): boolean
 }
 
 /** @param isPartial whether any file was unreadable or had misplaced keys */
@@ -48,7 +48,7 @@ export function mergeBlocks(
     values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),
     place: (key) => last(key)?.place(key) ?? NOWHERE,
     isNamed: (key) => last(key) !== undefined || isWrong(key),
-    mayBeMeant: (key) => isPartial || isWrong(key) || isMistyped(key),
+    mayBeSet: (key) => isPartial || isWrong(key) || isMistyped(key),
   }
 }
 

@@ -70,7 +70,7 @@ export const CANDIDACY_PAUSE_MAX_MS = 60_000
  */
 export const ORPHAN_DATA_MS = 10 * 60_000
 /** How long a node waits for another bootstrap candidate to succeed before it may become a candidate itself. */
-export const BOOTSTRAP_PATIENCE_MS = 3_000
+export const CANDIDATE_TIMEOUT_MS = 3_000
 /** The largest term increase per message, so that a malicious peer cannot exhaust the term numbers. */
 export const TERM_JUMP_MAX = 1_000
 
@@ -153,12 +153,12 @@ export const APPS_ANSWER_MS = 30_000
  * A rollout that waits longer than this for apps reports a problem. If the leader does not know which apps were healthy
  * before the rollout, it stops waiting.
  */
-export const APPS_PATIENCE_MS = 5 * 60_000
+export const APPS_OVERDUE_MS = 5 * 60_000
 
 export const REPLICATION_RETRY_MS = 400
 
 /** How long a node waits for mesh paths to all live peers, so that one broken peer cannot block the others. */
-export const MESH_PATIENCE_MS = 20_000
+export const MESH_WAIT_MS = 20_000
 
 /** How often a non-voter checks whether its status has changed, and sends a heartbeat if it has. */
 export const MEMBER_HEARTBEAT_MS = 2_000
@@ -262,7 +262,7 @@ export const MEMBERSHIP_MS = 500
  */
 export const SILENCE_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
-export const SILENCE_KEPT_MS = 60_000
+export const DOWNTIME_SAVE_MS = 60_000
 /** A server's removal is cancelled once it has been unsafe for this long. Rebooting servers are back by then. */
 export const REMOVAL_UNSAFE_MS = 120_000
 /** The replacement delay grows by this factor each time that replaced servers return (server-replacement.ts). */
@@ -275,10 +275,10 @@ export const NEXT_PROMOTION_MS = 5_000
 export const COMMAND_WAIT_MS = 15_000
 export const COMMAND_RETRY_MS = 1_000
 /** How long a starting voter looks for a clone at its previous addresses: a few round trips on a bad link. */
-export const CLONE_SOUGHT_MS = 3_000
+export const CLONE_SEARCH_MS = 3_000
 /** A clone counts as gone if it is not seen for this long. The host checks every ten seconds. */
 export const CLONE_GONE_MS = 60_000
-export const REMOVED_TOLD_MS = 5_000
+export const REMOVED_NOTIFY_MS = 5_000
 /** The status reports a disruption lock that is held for longer than this. */
 export const LOCK_LONG_MS = 5 * 60_000
 
@@ -291,7 +291,7 @@ export const PUBLISH_MS = 10 * 60_000
  */
 export const CONTENT_SETTLE_MS = 10_000
 /** How long a node has to start a download before the next node in order tries. */
-export const CONTENT_TURN_MS = 4_000
+export const DOWNLOAD_STAGGER_MS = 4_000
 /** A download counts as stalled after this long without progress. This exceeds a slow time to first byte. */
 export const CONTENT_STALL_MS = 15_000
 

@@ -14,9 +14,9 @@ import {
   BOOTSTRAP_BACKOFF_MAX_MS,
   BOOTSTRAP_BACKOFF_MS,
   BOOTSTRAP_GRACE_MS,
-  BOOTSTRAP_PATIENCE_MS,
   BOOTSTRAP_RETRY_MS,
   CANDIDATE_RANK_WAIT_MS,
+  CANDIDATE_TIMEOUT_MS,
   LATENCY_MEASURED_MS,
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
@@ -137,7 +137,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
   // After another candidate times out, each node waits a different time again, so that they do not all compete.
-  const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
+  const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + CANDIDATE_TIMEOUT_MS
   const rankedAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
   return Math.max(rankedAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis

@@ -325,13 +325,13 @@ function viewSince(state: NodeState, seen: number): LeaderView | null {
   }
 }
 
-export function tellAhead({ heartbeats: { view } }: NodeState, ahead: string | null): void {
+export function setRolloutWaitReason({ heartbeats: { view } }: NodeState, ahead: string | null): void {
   if (view.ahead === ahead) return
   view.ahead = ahead
   view.version += 1
 }
 
-export function tellAwaitedApps(
+export function setAwaitedApps(
   { heartbeats: { view } }: NodeState,
   apps: string | undefined,
   excused: LeaderView['excused'],
@@ -342,7 +342,7 @@ export function tellAwaitedApps(
   view.version += 1
 }
 
-export function tellAddressHolder({ heartbeats: { view } }: NodeState, holder: NodeId | null): void {
+export function setAddressHolder({ heartbeats: { view } }: NodeState, holder: NodeId | null): void {
   if (view.holder === holder) return
   view.holder = holder
   view.version += 1

@@ -12,12 +12,12 @@ import { isLeftBehind } from '../plan/rollback-restore.ts'
 export function beginDatastore(step: Step, plan: Plan): string | null {
   const { remains, clusterId } = plan.datastore
   if (plan.settings.distribution === 'none' || (remains === null && clusterId !== null)) return null
-  const isNamed = remains === null ? nameInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
+  const isNamed = remains === null ? proposeInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
   return isNamed ? 'the datastore to begin' : null
 }
 
 /** Proposes the next server to initialise the datastore, round-robin by ID. Returns false if there is none. */
-export function nameInitialiser(step: Step, plan: Plan): boolean {
+export function proposeInitialiser(step: Step, plan: Plan): boolean {
   const last = plan.datastore.initialiser
   const ready = serversReady(step, plan)
   const next = ready.find((member) => last === null || compareText(member.id, last) > 0) ?? ready[0]
@@ -36,7 +36,7 @@ function proposeRebuild(step: Step, [best]: readonly NodeId[]): boolean {
  * Proposes the next server to join the datastore. A server that became an etcd voter although its join was aborted goes
  * first, because the quorum may need it. Next are servers that never failed, then those that failed longest ago.
  */
-export function nameJoiner(step: Step, plan: Plan): string | null {
+export function proposeJoiner(step: Step, plan: Plan): string | null {
   if (plan.datastore.clusterId === null) return null
   const { aborted } = plan.datastore
   const counted = new Set(

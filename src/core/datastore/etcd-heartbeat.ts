@@ -12,7 +12,7 @@ import type { Plan } from '../plan/plan.ts'
 import { settingsOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
-export function followLatency(step: Step, plan: Plan): string | null {
+export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
   const { state, now } = step
   const current = heartbeatIn(settingsOf(plan))
   const heartbeatMs = current === null ? null : desiredHeartbeatMs(step, plan, current)

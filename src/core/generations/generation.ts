@@ -16,7 +16,7 @@ import { type Statement, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId, term } from '../base/ids.ts'
 import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
-import { settingsAfterGivingUp, withoutBackup } from '../plan/backup.ts'
+import { settingsAfterCancelledRestore, withoutBackup } from '../plan/backup.ts'
 import { abortedWith } from '../plan/changes/datastore.ts'
 import { removeMember } from '../plan/changes/membership.ts'
 import { haltedWithoutLock } from '../plan/changes/rollout.ts'
@@ -116,7 +116,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: Generati
   if (!isInOrder || !survivors.every((id) => maySurvive(before, id))) return null
   const datastore = datastoreOf(before, survivors, sources)
   if (datastore === null || nextAddress < before.nextAddress) return null
-  const settings = datastore.backup === undefined ? settingsAfterGivingUp(before) : before.settings
+  const settings = datastore.backup === undefined ? settingsAfterCancelledRestore(before) : before.settings
   let plan: Plan = {
     ...withoutLock(before, survivors, datastore),
     settings,

@@ -116,7 +116,7 @@ function ownAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): Surv
   }
 }
 
-export function handleSurveyWord(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
+export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null || message.era !== certified.plan.era || state.recover.asked.length === 0) return

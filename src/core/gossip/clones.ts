@@ -8,7 +8,7 @@ import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { SignedRecord } from '../base/record.ts'
 import { type Deadline, log, type Step, send } from '../base/step.ts'
-import { CLONE_GONE_MS, CLONE_SOUGHT_MS } from '../base/timing.ts'
+import { CLONE_GONE_MS, CLONE_SEARCH_MS } from '../base/timing.ts'
 import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 
@@ -43,7 +43,7 @@ export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: M
   return earlier.addresses.some((address) => !addresses.includes(address))
 }
 
-const searchEndsAt = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SOUGHT_MS)
+const searchEndsAt = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SEARCH_MS)
 
 export function cloneDeadlines({ clones: { earlier } }: NodeState, now: Millis): Deadline[] {
   if (earlier === null || now >= searchEndsAt(earlier)) return []

@@ -18,7 +18,7 @@ import type { Event } from '../events.ts'
 import { ownLock } from '../locks/permits.ts'
 import { isMachineHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/causes.ts'
-import { isRebootTold } from '../plan/changes/guarded-command.ts'
+import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
 import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandOrder } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -235,7 +235,7 @@ function noteReboot(step: Step): void {
   const { boot } = state.durable
   const plan = planOf(state)
   if (boot?.unguarded == null || plan === null) return
-  const isRecorded = isRebootTold(plan, state.id, boot.unguarded)
+  const isRecorded = isRebootRecorded(plan, state.id, boot.unguarded)
   if (isRecorded || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
 }
 

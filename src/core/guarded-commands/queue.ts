@@ -11,7 +11,7 @@ import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {
   type GuardedCommandFault,
   guardedCommandError,
-  isRebootTold,
+  isRebootRecorded,
   leaderError,
   waitError,
 } from '../plan/changes/guarded-command.ts'
@@ -117,7 +117,7 @@ export function watchReboots(step: Step, plan: Plan): void {
     if (role !== 'server') continue
     const own = state.durable.boot?.unguarded ?? null
     const since = id === state.id ? own : (factsOf(state, id)?.unguarded ?? null)
-    if (since === null || isRebootTold(plan, id, since)) continue
+    if (since === null || isRebootRecorded(plan, id, since)) continue
     if (isProposed(state, ({ kind }) => kind === 'unguarded')) return
     log(step, 'warn', 'server.rebooted-unguarded', { node: id })
     propose(step, { kind: 'unguarded', node: id, since })

@@ -35,7 +35,7 @@ export const heartbeatIn = (settings: ClusterSettings): number | null =>
   (settings.k3s ?? settings).etcdHeartbeatMs ?? heartbeatsOf(settings.distribution)[0] ?? null
 
 /** Whether the user controls etcd's timing, by setting it explicitly or by replacing all server arguments. */
-export const isHeartbeatByPerson = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
+export const isHeartbeatUserDefined = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
   replaceArgs ||
   'ETCD_HEARTBEAT_INTERVAL' in env ||
   'ETCD_ELECTION_TIMEOUT' in env ||
@@ -46,7 +46,7 @@ export const heartbeatToStore = (
   { distribution, k3s }: ClusterSettings,
   ms: number | null,
 ): number | undefined =>
-  ms === null || ms === heartbeatsOf(distribution)[0] || (k3s !== null && isHeartbeatByPerson(k3s))
+  ms === null || ms === heartbeatsOf(distribution)[0] || (k3s !== null && isHeartbeatUserDefined(k3s))
     ? undefined
     : ms
 

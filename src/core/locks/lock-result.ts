@@ -17,7 +17,7 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-export function lockResultTold({ acts: { result } }: NodeState): Pick<
+export function lockResultReport({ acts: { result } }: NodeState): Pick<
   NodeFacts,
   'outcome' | 'decline' | 'ran'
 > & {

@@ -12,7 +12,7 @@ import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { tellRemoved } from './departure.ts'
+import { notifyRemoved } from './departure.ts'
 import { isNameFree } from './server-replacement.ts'
 
 export interface AdmissionState {
@@ -102,7 +102,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
     return
   }
   const isBack = departedOf(plan, from) !== undefined
-  if (isBack && !mayReturn(state, plan, from)) tellRemoved(step, from)
+  if (isBack && !mayReturn(state, plan, from)) notifyRemoved(step, from)
   else if (plan.settings.admission === 'approve' && !isBack) answer('pending')
   else if (plan.members.length >= plan.settings.maxNodes) answer('full')
   else {

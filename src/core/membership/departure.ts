@@ -2,7 +2,7 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
-import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../base/timing.ts'
+import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../base/timing.ts'
 import { certifiedOf, generationOf, planOf } from '../consensus/voters.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
@@ -18,12 +18,12 @@ const hasDeparted = (state: NodeState, id: NodeId): boolean => {
  * Whether to handle a message. A removed node only gets the plan that removed it, with three exceptions: a departing
  * leader may name its successor, any node may fetch the genesis to verify the plan, and a replaced server may rejoin.
  */
-export function mayHear(step: Step, from: NodeId, message: Message): boolean {
+export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
   if (!hasDeparted(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
   const plan = planOf(step.state)
   if (message.kind === 'join' && plan !== null && mayComeBack(plan, from)) return true
-  tellRemoved(step, from)
+  notifyRemoved(step, from)
   return false
 }
 
@@ -35,12 +35,12 @@ const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||
   (message.kind === 'digest' && (message.era ?? state.genesisId) !== generationOf(state))
 
-export function tellRemoved(step: Step, to: NodeId): void {
+export function notifyRemoved(step: Step, to: NodeId): void {
   const { state, now } = step
   const certified = certifiedOf(state)
   const { toldOut } = state.admission
   if (certified === null || !hasDeparted(state, to) || now < (toldOut.get(to) ?? now)) return
-  toldOut.set(to, after(step, REMOVED_TOLD_MS))
+  toldOut.set(to, after(step, REMOVED_NOTIFY_MS))
   send(step, to, { kind: 'plan.share', certified })
 }
 

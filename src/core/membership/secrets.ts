@@ -109,7 +109,7 @@ function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
 }
 
 /** Passes the rotated network secret to the host. Blocked nodes do so too, or they would accept the old token. */
-export function tellNetworkSecret(step: Step): void {
+export function passNetworkSecret(step: Step): void {
   const { state } = step
   const plan = planOf(state)
   const genesis = state.genesisId

@@ -38,7 +38,7 @@ import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
 import { byFitness, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { sealServerSecret } from './secrets.ts'
-import { silentMs, watchSilence } from './silence.ts'
+import { silentMs, trackDowntime } from './silence.ts'
 
 export interface MembershipState {
   /** The leader term that this state belongs to. The state is reset when the term changes. */
@@ -77,7 +77,7 @@ export function tickMembership(step: Step): void {
   if (!isLeader(state)) membership.removal = null
   if (certified === null) return
   if (state.replication.leader !== null && isServer(certified.plan, state.id))
-    watchSilence(step, certified.plan)
+    trackDowntime(step, certified.plan)
   if (!isLeader(state) || now < membership.lookAt) return
   membership.lookAt = after(step, MEMBERSHIP_MS)
   if (membership.term !== state.replication.leaderTerm) {

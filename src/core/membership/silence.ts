@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { after, type Step, wallNow } from '../base/step.ts'
-import { MEMBERSHIP_MS, SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS, SILENT_MS } from '../base/timing.ts'
+import { DOWNTIME_SAVE_MS, MEMBERSHIP_MS, SILENCE_GAP_MAX_MS, SILENT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -51,7 +51,7 @@ export function silentMs({ silence }: NodeState, id: NodeId, now: Millis): numbe
   return known === undefined ? null : Math.max(0, now - known.since)
 }
 
-export function watchSilence(step: Step, plan: Plan): void {
+export function trackDowntime(step: Step, plan: Plan): void {
   const { state, now } = step
   const { silence, heard } = state
   const { members } = silence
@@ -88,7 +88,7 @@ function saveCounters(step: Step): void {
   const { silence } = state
   const { members } = silence
   if (now < silence.keepAt || (members.size === 0 && !silence.isKept)) return
-  silence.keepAt = after(step, SILENCE_KEPT_MS)
+  silence.keepAt = after(step, DOWNTIME_SAVE_MS)
   silence.isKept = members.size > 0
   const kept = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
   effects.push({ kind: 'silence', silence: { at: wallNow(step), members: kept } })

@@ -182,13 +182,13 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
     return isOver || wellSince === null || !hasServed(state)
       ? 'its turn was ended, and another image is to run'
       : null
-  if (isUnwanted) return ROLLOUT_GIVEN_UP
+  if (isUnwanted) return ROLLOUT_ABORTED_REASON
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
   return `not healthy ${minutes} minutes after its boot: ${healthError(state, plan)}`
 }
 
-export const ROLLOUT_GIVEN_UP = 'the rollout was given up before this machine went down for it'
+export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this machine went down for it'
 
 const isOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs

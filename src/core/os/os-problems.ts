@@ -27,7 +27,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 }
 
 /** Formats a `muster rollout` command for the image rollout. It needs `--os` during a settings rollout. */
-export const steerText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
+export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
 /** Returns a hint to end a lost machine's rollout step, which never times out and blocks all other operations. */
@@ -51,7 +51,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         code,
         severity: 'info',
         message: `the datastore will be restored from the snapshot ${restore.name} once ${holder} boots ${osTargetText(os)}; the current datastore works until then`,
-        hint: `${steerText(plan, 'abort')} cancels the restore`,
+        hint: `${imageRolloutCommandText(plan, 'abort')} cancels the restore`,
       },
     ]
   if (snapshotToTake(plan) !== null)
@@ -60,7 +60,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         code,
         severity: 'warning',
         message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: until then nothing can be changed in Kubernetes`,
-        hint: `\`muster status\` on ${holder} shows what delays the restore; ${steerText(plan, 'abort')} cancels it and uses another server’s data`,
+        hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels it and uses another server’s data`,
       },
     ]
   const left = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)

@@ -19,7 +19,7 @@ import { memberOf, type Plan } from '../plan/plan.ts'
 import { awaitsBaseline } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
-import { osPhase, ROLLOUT_GIVEN_UP, stepToPermit, trialError } from './os-phase.ts'
+import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-phase.ts'
 import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
@@ -94,7 +94,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
         ? { kind: 'rollback', attempt, reason: trialError(state, plan, now) ?? '' }
         : { kind: 'wait' }
     case 'disowned':
-      return { kind: 'disown', attempt, reason: ROLLOUT_GIVEN_UP }
+      return { kind: 'disown', attempt, reason: ROLLOUT_ABORTED_REASON }
     case 'idle':
     case 'fallen':
     case 'arrived':

@@ -33,7 +33,7 @@ export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boole
  * Returns the settings after a cancelled restore, without the backup's manifests. The server that continues may have
  * the old or the restored data, and mismatched manifests would delete objects. With no manifests, all objects stay.
  */
-export const settingsAfterGivingUp = ({ settings, datastore }: Plan): Plan['settings'] =>
+export const settingsAfterCancelledRestore = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null
     ? { ...settings, k3s: withManifests(settings.k3s, []) }
     : settings

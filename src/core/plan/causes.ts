@@ -13,7 +13,7 @@ import {
 import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
 import { clusterSettingsSchema, sealedSecretSchema } from './genesis.ts'
-import { isImageOf, landingSchema, type RebootResult } from './os.ts'
+import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
 import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
 
@@ -102,7 +102,7 @@ const causeKinds = [
   z.strictObject({ kind: z.literal('rolled'), number: countSchema }),
   // OS image rollouts (changes/os.ts).
   z.strictObject({ kind: z.literal('reboot'), node: nodeIdSchema }),
-  z.strictObject({ kind: z.literal('landed'), landing: landingSchema }),
+  z.strictObject({ kind: z.literal('landed'), landing: rebootResultSchema }),
   z.strictObject({ kind: z.literal('os-turn'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('os-moved'), node: nodeIdSchema, number: countSchema }),
   z.strictObject({

@@ -22,7 +22,7 @@ import {
 import { endReboot, failedAgent, movedImage, rebootAgent, rebootServer } from './changes/os.ts'
 import { type CommandRefusal, isRefusal } from './changes/refusal.ts'
 import { endRollout, haltRollout } from './changes/rollout.ts'
-import { turnAgent, turnedAgent, upgrade } from './changes/settings-rollout.ts'
+import { completeAgentStep, startAgentStep, upgrade } from './changes/settings-rollout.ts'
 import type { OrderedCommand } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
@@ -72,9 +72,9 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     case 'upgrade':
       return upgrade(plan, what.node, cause.by, next)
     case 'turn':
-      return turnAgent(plan, what.node, next)
+      return startAgentStep(plan, what.node, next)
     case 'turned':
-      return turnedAgent(plan, what.node, what.number, next)
+      return completeAgentStep(plan, what.node, what.number, next)
     case 'halt':
       return haltRollout(plan, 'settings', what, next)
     case 'rolled':

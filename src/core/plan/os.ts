@@ -229,7 +229,7 @@ export interface OsFacts {
 }
 
 /** The lock holder's signed report that it has rebooted and is healthy, on the target or the previous image. */
-export const landingSchema = z.strictObject({
+export const rebootResultSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
   /** The number of the rollout. */
@@ -240,7 +240,7 @@ export const landingSchema = z.strictObject({
   fault: z.string().min(1).max(400).nullable(),
   signature: signatureSchema,
 })
-export type RebootResult = z.infer<typeof landingSchema>
+export type RebootResult = z.infer<typeof rebootResultSchema>
 
 /** The form in which a node reports its {@link OsFacts} to the leader. */
 export const osFactsSchema = z.object({
@@ -257,7 +257,7 @@ export const osFactsSchema = z.object({
   fallback: z.object({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
   problem: z.string().max(400).nullable(),
   /** The lock holder's signed reboot result, which is repeated until the plan records it. */
-  landing: landingSchema.nullable(),
+  landing: rebootResultSchema.nullable(),
   levels: slotLevelsSchema.optional(),
 })
 export type OsReport = z.infer<typeof osFactsSchema>

@@ -8,8 +8,8 @@
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { after, type Deadline, NEVER, type Step } from '../base/step.ts'
-import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_PATIENCE_MS } from '../base/timing.ts'
-import { tellAwaitedApps } from '../consensus/heartbeats.ts'
+import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_OVERDUE_MS } from '../base/timing.ts'
+import { setAwaitedApps } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
@@ -59,7 +59,7 @@ export function tickAppsWait(step: Step): void {
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )
-  tellAwaitedApps(
+  setAwaitedApps(
     state,
     awaited && appsAwaited(state, awaited)?.slice(0, 400),
     excused.length > 0 ? excused : undefined,
@@ -104,7 +104,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
     if (gap?.askedAt !== at) continue
     // During a rollback, evicted pods may land on machines that still run the broken image.
     const isRollback = kind === 'image' && planOf(state)?.os?.isBack === true
-    const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_PATIENCE_MS
+    const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_OVERDUE_MS
     const isResumed = wait.excused === 'next' && gap.moved > 0
     const lacking = short && [...short, ...rebuilding]
     const excused = isResumed ? lacking : wait.excused === 'next' || isOverdue ? short : wait.excused
@@ -127,7 +127,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
 }
 
 export const isAwaitedLong = ({ appsWaits }: NodeState, kind: RolloutKind, now: Millis): boolean =>
-  now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_PATIENCE_MS
+  now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_OVERDUE_MS
 
 export const appsWaitDeadlines = ({ appsWaits }: NodeState): Deadline[] =>
   [...appsWaits.values()].map(({ gap }) => ({ at: gap?.askAt ?? NEVER, why: 'asking for the apps' }))

@@ -5,7 +5,7 @@ import { log, type Step } from '../base/step.ts'
 import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, K3S_DEADLINE_MS } from '../base/timing.ts'
 import { isReporting } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { joinersReady, nameInitialiser } from '../datastore/datastore.ts'
+import { joinersReady, proposeInitialiser } from '../datastore/datastore.ts'
 import type { DisruptionLock, Plan } from '../plan/plan.ts'
 import { forgetError, watchJoiner } from './settings-rollout.ts'
 
@@ -32,7 +32,7 @@ export function watchHolder(step: Step, plan: Plan): void {
   state.acts.heldSince = null
   switch (act.kind) {
     case 'initialise':
-      if (!nameInitialiser(step, plan)) return
+      if (!proposeInitialiser(step, plan)) return
       break
     case 'join':
       propose(step, { kind: 'abort', node: act.node, attempt: act.attempt })

@@ -10,7 +10,7 @@ import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
-import { steerText } from '../os/os-problems.ts'
+import { imageRolloutCommandText } from '../os/os-problems.ts'
 import type { Cause } from '../plan/causes.ts'
 import { downtimeError } from '../plan/changes/os.ts'
 import {
@@ -135,7 +135,9 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   const ofServer = (id: NodeId): string | null => {
     if (first !== null && first !== id) return `waits for ${nameOf(plan, first)} to roll back first`
     if (joiner !== undefined) return `waits for ${joiner} to join the datastore`
-    return tooFew === null ? null : `waits: ${tooFew} (${steerText(plan, 'limit', ' --accept-downtime')})`
+    return tooFew === null
+      ? null
+      : `waits: ${tooFew} (${imageRolloutCommandText(plan, 'limit', ' --accept-downtime')})`
   }
   return (id) => {
     const reported = osReportOf(view, plan, id)

@@ -4,11 +4,11 @@
  */
 
 import type { Step } from '../base/step.ts'
-import { tellAhead } from '../consensus/heartbeats.ts'
+import { setRolloutWaitReason } from '../consensus/heartbeats.ts'
 import { isProposed } from '../consensus/replication.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
-import { beginDatastore, nameJoiner } from '../datastore/datastore.ts'
-import { followLatency } from '../datastore/etcd-heartbeat.ts'
+import { beginDatastore, proposeJoiner } from '../datastore/datastore.ts'
+import { adaptEtcdHeartbeat } from '../datastore/etcd-heartbeat.ts'
 import { forgetGuardedCommands, guardedCommandDue, watchReboots } from '../guarded-commands/queue.ts'
 import { takeLockResult } from '../locks/lock-result.ts'
 import { serversChange } from '../membership/server-replacement.ts'
@@ -25,13 +25,13 @@ import { watchRollout } from './strategies.ts'
 /** Each function proposes its pending work and describes it (to follow "waits for"), which blocks those below. */
 const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // The etcd heartbeat comes first, because changing it before the datastore starts needs no restart.
-  followLatency,
+  adaptEtcdHeartbeat,
   // Without a datastore no node becomes healthy, so no other operation could release the lock.
   beginDatastore,
   // Until lost servers are replaced, no server can join the datastore or safely go down.
   serversChange,
   // Add missing servers to the datastore before taking any server down.
-  nameJoiner,
+  proposeJoiner,
   // Guarded commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
@@ -68,7 +68,7 @@ function proceed(step: Step, plan: Plan): void {
   watchHolder(step, plan)
   if (isChanging(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
   const ahead = plan.act === null ? firstDue(step, plan) : null
-  tellAhead(step.state, plan.os?.state === 'running' ? ahead : null)
+  setRolloutWaitReason(step.state, plan.os?.state === 'running' ? ahead : null)
 }
 
 function firstDue(step: Step, plan: Plan): string | null {

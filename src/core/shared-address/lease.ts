@@ -22,7 +22,7 @@ import { sameItems } from '../base/codec.ts'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
-import { tellAddressHolder } from '../consensus/heartbeats.ts'
+import { setAddressHolder } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
@@ -125,7 +125,7 @@ export function tickAddress(step: Step): void {
   if (own.dropping !== null && (own.facts?.done ?? 0) >= own.dropping) release(step)
   if (now >= nextAskAt(state, now)) ask(step)
   giveOrder(step, address)
-  if (isLeader(state)) tellAddressHolder(state, addressHolder(state, now))
+  if (isLeader(state)) setAddressHolder(state, addressHolder(state, now))
 }
 
 const mayVote = (state: NodeState): boolean =>

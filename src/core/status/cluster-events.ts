@@ -54,7 +54,7 @@ const openEventSchema = z.object({
 })
 
 /** The stored record of reported events, which keeps a restarted daemon from repeating them. */
-export const toldSchema = z.object({
+export const deliveredEventsSchema = z.object({
   /** The cluster generation (`era`) and index of the last history entry that was processed. */
   era: z.string().max(128).nullable(),
   index: z.number().int().min(0),
@@ -63,15 +63,15 @@ export const toldSchema = z.object({
   /** The reported conditions that have not ended yet. */
   standing: z.array(openEventSchema).max(128),
 })
-export type DeliveredEvents = z.infer<typeof toldSchema>
+export type DeliveredEvents = z.infer<typeof deliveredEventsSchema>
 type OpenEvent = z.infer<typeof openEventSchema>
 
 /** How long the cluster must be leaderless before `quorum.lost` is raised. An election is much shorter. */
 export const QUORUM_PATIENCE_MS = 60_000
 /** How long a machine must be unreachable before it is reported. A reconnect or daemon restart is shorter. */
-export const SILENCE_PATIENCE_MS = 60_000
+export const UNREACHABLE_EVENT_DELAY_MS = 60_000
 /** How long a machine may be down in its rollout step before it is reported. A rollout halts after the same time. */
-export const TURN_PATIENCE_MS = 10 * 60_000
+export const MAINTENANCE_EVENT_DELAY_MS = 10 * 60_000
 /** How long a problem must last before it is reported, because most start-up and rollout problems are transient. */
 export const PROBLEM_PATIENCE_MS = 3 * 60_000
 const OPEN_EVENTS_MAX = 128
@@ -384,7 +384,7 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
 const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
 
 /** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
-export const machinesInTurn = ({ act, turns }: StatusDocument): string[] =>
+export const machinesInMaintenance = ({ act, turns }: StatusDocument): string[] =>
   [act, ...turns].flatMap((rolloutStep) =>
     rolloutStep !== null && GOES_DOWN.has(rolloutStep.kind) ? [rolloutStep.node] : [],
   )
@@ -394,7 +394,7 @@ function unreachableMachines(
   isOlder: (since: string, ms: number) => boolean,
 ): Condition[] {
   const { nodes, problems, cluster } = status
-  const inMaintenance = machinesInTurn(status)
+  const inMaintenance = machinesInMaintenance(status)
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
@@ -409,7 +409,10 @@ function unreachableMachines(
         since: since ?? '',
         isOld:
           since !== null &&
-          isOlder(since, inMaintenance.includes(name) ? TURN_PATIENCE_MS : SILENCE_PATIENCE_MS),
+          isOlder(
+            since,
+            inMaintenance.includes(name) ? MAINTENANCE_EVENT_DELAY_MS : UNREACHABLE_EVENT_DELAY_MS,
+          ),
         notice:
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)

@@ -25,7 +25,7 @@ export function latencyProblems(state: NodeState, plan: Plan): HostProblem[] {
 }
 
 /** Reports high latency to the other machines during bootstrap, before a plan exists. */
-export function farFounders(state: NodeState, founders: readonly NodeRecord[]): HostProblem[] {
+export function bootstrapLatencyProblems(state: NodeState, founders: readonly NodeRecord[]): HostProblem[] {
   const far = founders.flatMap(({ id, claim }) => {
     const ms = state.latencies.get(id) ?? 0
     return ms > SERVER_LATENCY_MAX_MS ? [{ name: claim.name, ms }] : []

@@ -8,7 +8,7 @@ import {
   DISCOVERY_MS,
   ELECTING_MS,
   LEADERLESS_MS,
-  MESH_PATIENCE_MS,
+  MESH_WAIT_MS,
   PROBLEMS_MS,
   RECORD_FORMED_RENEW_MS,
   SILENT_MS,
@@ -42,7 +42,7 @@ import type { NodeState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
 import { configDiffers } from './config-differs.ts'
 import { guarded, type OnBug } from './guard.ts'
-import { farFounders, latencyProblems } from './latency-problems.ts'
+import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
@@ -211,7 +211,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       hint: 'if there is such a cluster, allow TCP between its machines and this one; if not, check who has the token',
     })
   }
-  problems.push(...farFounders(state, eligibleFounders(state, now)))
+  problems.push(...bootstrapLatencyProblems(state, eligibleFounders(state, now)))
   const lonely = longWaitProblem(state, now)
   if (lonely !== null) problems.push(lonely)
   return problems
@@ -323,7 +323,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   const problems: HostProblem[] = []
   // Delay the warning: a relayed path takes seconds to set up, and the peer may just have lost power.
   const unreachable = unreachablePeers(state, now).filter(
-    (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_PATIENCE_MS,
+    (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
   )
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
     problems.push({

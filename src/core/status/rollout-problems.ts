@@ -3,7 +3,7 @@ import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
-import { lostText, osTargetText, savedText, steerText } from '../os/os-problems.ts'
+import { imageRolloutCommandText, lostText, osTargetText, savedText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
@@ -54,7 +54,7 @@ const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem =>
 })
 
 const resumeHint = (plan: Plan, kind: RolloutKind): string =>
-  kind === 'image' ? steerText(plan, 'resume') : '`muster rollout resume`'
+  kind === 'image' ? imageRolloutCommandText(plan, 'resume') : '`muster rollout resume`'
 
 function cancelHint(plan: Plan, kind: RolloutKind): string {
   const { os } = plan
@@ -63,7 +63,7 @@ function cancelHint(plan: Plan, kind: RolloutKind): string {
   if (kind === 'command' || os === null) return 'end it with `muster rollout abort`'
   return os.isBack
     ? `${lostText(plan)}roll out another image with \`muster upgrade\``
-    : `${lostText(plan)}roll all machines back with ${steerText(plan, 'rollback')}${savedText(plan, os)}`
+    : `${lostText(plan)}roll all machines back with ${imageRolloutCommandText(plan, 'rollback')}${savedText(plan, os)}`
 }
 
 function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {

@@ -4,7 +4,7 @@ import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
-import { osTargetText, steerText } from '../os/os-problems.ts'
+import { imageRolloutCommandText, osTargetText } from '../os/os-problems.ts'
 import { shownCommand } from '../plan/command-rollout.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
@@ -90,7 +90,7 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   const preparation = image === null ? null : imagePreparation(view, plan, image, id)
   if (preparation !== null) return preparation
   if (state === 'paused')
-    return `waits for ${image === null ? '`muster rollout resume`' : steerText(plan, 'resume')}`
+    return `waits for ${image === null ? '`muster rollout resume`' : imageRolloutCommandText(plan, 'resume')}`
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
   const waits = waitsFor(view, plan, strategy, id)
   if (waits !== null) return `${has}${waits}`

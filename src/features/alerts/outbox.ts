@@ -6,8 +6,8 @@ import {
   type ClusterEventUpdate,
   clusterEventSchema,
   type DeliveredEvents,
+  deliveredEventsSchema,
   endOf,
-  toldSchema,
 } from '../../core/status/cluster-events.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
@@ -25,7 +25,7 @@ const entrySchema = z.object({
 export type OutboxEntry = z.infer<typeof entrySchema>
 
 const outboxSchema = z.object({
-  told: toldSchema.nullable(),
+  told: deliveredEventsSchema.nullable(),
   /** The outages for which events were already recorded. Older releases did not store them. */
   outages: z.array(outageSchema).default([]),
   entries: z.array(entrySchema),

@@ -1,6 +1,6 @@
 /** Connects an encrypted disk to the daemon's other parts. An unencrypted machine only checks departures. */
 
-import { EXPOSURE_HINT, encryptionOf, exposureIn, keepClearCopy } from '../../config.ts'
+import { EXPOSURE_HINT, encryptionOf, exposureIn, updateUnencryptedCopy } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -40,7 +40,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
   })
   // Keep the unencrypted copy of /oem's network settings current, because the next boot needs them before unlocking.
   const copy = async (): Promise<number> => {
-    keepClearCopy('/')
+    updateUnencryptedCopy('/')
     return COPY_MS
   }
   const copying = new ControllerLoop({ reconcile: copy, onError: () => COPY_MS, isCoalesced: true })

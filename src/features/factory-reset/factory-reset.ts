@@ -23,7 +23,7 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Shell } from '../../host/os/shell.ts'
 import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.ts'
 import { NoResetError } from './errors.ts'
-import { type ResetMethod, resetWayOf } from './methods.ts'
+import { type ResetMethod, resetMethodOf } from './methods.ts'
 
 const POLL_MS = 2_000
 /** The delay before a failed reset is retried. */
@@ -101,7 +101,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       throw new Error(
         'it was offline so long that the cluster no longer knows whether it was removed for a reset',
       )
-    const erasing = resetWayOf(options)
+    const erasing = resetMethodOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
       // The erase did not happen at boot. Scheduling it again would cause a reboot loop.
       await withdraw(erasing)
@@ -141,7 +141,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   return {
     prepare: (mark) =>
       queue.run(async () => {
-        const { kind } = resetWayOf(options)
+        const { kind } = resetMethodOf(options)
         const { self, act, turns } = options.status()
         if ([act, ...turns].some((each) => each?.node === self.name))
           throw new NoResetError(
@@ -171,7 +171,7 @@ const failed = (why: string): HostProblem => ({
 
 function methodOrNull(options: FactoryResetOptions): ResetMethod | null {
   try {
-    return resetWayOf(options)
+    return resetMethodOf(options)
   } catch {
     return null
   }

@@ -38,7 +38,7 @@ stages:
 const KAIROS_ENTRY = 'statereset'
 
 /** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
-export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetMethod {
+export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMethod {
   const at = (path: string): string => join(root, path)
   if (existsSync(at('run/cos/recovery_mode')))
     throw new NoResetError(

@@ -1,5 +1,5 @@
 /** Returns a function that runs at most `concurrency` jobs at once. Further jobs wait in FIFO order. */
-export function turnsFor(concurrency: number): <T>(work: () => Promise<T>) => Promise<T> {
+export function limitConcurrency(concurrency: number): <T>(work: () => Promise<T>) => Promise<T> {
   let free = concurrency
   const waiting: (() => void)[] = []
   return async (work) => {

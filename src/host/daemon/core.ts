@@ -9,7 +9,7 @@ import { guarded } from '../../core/status/guard.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import type { Failover } from '../distribution/failover/failover.ts'
-import { isKubeletSilent } from '../distribution/failover/kubelet-probe.ts'
+import { isKubeletUnreachable } from '../distribution/failover/kubelet-probe.ts'
 import { shortApps } from '../distribution/kubernetes/short-apps.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
@@ -17,9 +17,9 @@ import { type Preflight, startPreflight } from '../observe/preflight/preflight.t
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
 import { readFounderLevels, saveFounderLevels } from '../state/founder-levels-file.ts'
-import { keepSigns, readKnownSigns } from '../state/hardware-ids-file.ts'
+import { keepSigns, readHardwareIds } from '../state/hardware-ids-file.ts'
 import { machineClaim } from '../state/identity/claim.ts'
-import { bootId, machineFingerprint, machineSigns } from '../state/identity/fingerprint.ts'
+import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
 import { keepSilence, readSilence } from '../state/silence-file.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
@@ -58,8 +58,8 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     claim: machineClaim(identity, settings),
     version: base.version,
     fingerprint: machineFingerprint(),
-    signs: machineSigns(),
-    knownSigns: readKnownSigns(stateDirectory),
+    signs: machineHardwareIds(),
+    knownSigns: readHardwareIds(stateDirectory),
     silence: readSilence(stateDirectory),
     founderLevels: readFounderLevels(stateDirectory),
     boot: bootId(),
@@ -119,7 +119,7 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     orderManifests: (order) => parts.manifests.apply(order),
     orderAddress: sharedAddress.apply,
     orderFailover: parts.failover.apply,
-    isKubeletSilent,
+    isKubeletUnreachable,
     shortApps: () => shortApps(controlPlaneOf(base, distribution), replicatedVolumesOf(base.features)),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderServing: parts.serving.apply,

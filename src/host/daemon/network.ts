@@ -43,7 +43,7 @@ export async function openNetwork(
     },
     onDisconnected: (peer) => driver.handle({ kind: 'disconnected', peer }),
     onDistances: (peers) => driver.handle({ kind: 'latencies', peers }),
-    onTwin: (address) => driver.handle({ kind: 'clone', address }),
+    onCloneDetected: (address) => driver.handle({ kind: 'clone', address }),
     onAddresses: observed.moved,
   })
   opened.defer(network.stop)

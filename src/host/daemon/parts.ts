@@ -1,16 +1,16 @@
 /** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
-import { carriedError, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
+import { carriedError, keepCarried, undoCarried, updateUnencryptedCopy } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
-import { forgetUnansweredConnections } from '../distribution/failover/unanswered-connections.ts'
+import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
-import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
+import { k3sVersionQuerier } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
@@ -140,7 +140,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       releases: {
         source: config.origin.k3s.reveal(),
         origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
-        askHoldings: holdingsAsker({
+        askHoldings: k3sVersionQuerier({
           status: () => core.driver.status(),
           ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
         }),
@@ -240,7 +240,7 @@ export function startSystemParts(
       keep: () => keepCarried('/'),
       undo: () => {
         undoCarried('/')
-        keepClearCopy('/')
+        updateUnencryptedCopy('/')
       },
     },
     root: '/',
@@ -305,7 +305,7 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   rebooters.join(own)
   // The leader publishes machine names to the pods' DNS, so this runs even if the names are disabled on this machine.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
-  const forgetting = forgetUnansweredConnections(
+  const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,
   )
   opened.defer(() => forgetting.stop())

@@ -25,7 +25,7 @@ import { secretsIn } from '../observe/journal/known-secrets.ts'
 import { ownSecrets, passwordsInFiles } from '../observe/journal/own-secrets.ts'
 import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
-import { CHECKS_BESIDE_MESH, runCheck } from '../observe/preflight/checks.ts'
+import { CHECKS_WHILE_RUNNING, runCheck } from '../observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../observe/preflight/environment.ts'
 import { supportFiles } from '../observe/support/support-files.ts'
 import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
@@ -92,7 +92,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
   })
   const checks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
-    const names = CHECKS_BESIDE_MESH.map(async (name) => {
+    const names = CHECKS_WHILE_RUNNING.map(async (name) => {
       const problems = await runCheck(name, { ...config, cluster, mayServe: true })
       return { name, about: '', problems }
     })

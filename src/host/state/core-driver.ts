@@ -77,7 +77,7 @@ export interface CoreHost {
   orderAddress(order: AddressOrder): void
   orderFailover(order: FailoverOrder): void
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
-  isKubeletSilent(address: string): Promise<boolean>
+  isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
@@ -317,7 +317,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   }
 
   const probe = async ({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> => {
-    const results = await Promise.all(machines.map(({ address }) => machine.isKubeletSilent(address)))
+    const results = await Promise.all(machines.map(({ address }) => machine.isKubeletUnreachable(address)))
     handle({ kind: 'probed', at, silent: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
   }
 

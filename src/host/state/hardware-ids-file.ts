@@ -10,7 +10,7 @@ import { readJsonFile } from '../base/files/json.ts'
 const FILE = 'machine.json'
 
 /** Returns the stored hardware IDs. If the file is missing or damaged, returns null and the check is skipped. */
-export function readKnownSigns(directory: string): HardwareIds | null {
+export function readHardwareIds(directory: string): HardwareIds | null {
   return readJsonFile(join(directory, FILE), hardwareIdsSchema)
 }
 

@@ -16,7 +16,7 @@ import { runProgram } from '../../host/base/run-program.ts'
 import { tooLarge } from '../../host/downloads/errors.ts'
 import { findInode, hasName } from '../../host/os/images/debugfs.ts'
 import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
-import { unpackedFrames } from '../../host/os/images/zstd.ts'
+import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
@@ -69,7 +69,7 @@ export async function unpackedReader(path: string): Promise<ImageFile['read']> {
   const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
   if (outer === 'gzip')
     return () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
-  return outer === 'zstd' ? () => unpackedFrames(plain()) : plain
+  return outer === 'zstd' ? () => decompressZstdFrames(plain()) : plain
 }
 
 async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {

@@ -16,7 +16,7 @@ import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { ARCHITECTURES, bootProgramsOf, NEEDS_SECURE_BOOT_OFF } from './boot-programs.ts'
 import { DiskError } from './errors.ts'
 import { CARRIES_MARK } from './image-file.ts'
-import { ANOTHER_PLACE, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
+import { OUTPUT_LOCATION_HINT, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
 import {
   diskBytes,
   makePartitionTrees,
@@ -25,7 +25,7 @@ import {
   writeDiskImage,
 } from './partitions.ts'
 import { architectureOf } from './system-architecture.ts'
-import { refuseUnfitSystem, type SystemRequirements } from './system-requirements.ts'
+import { checkSystemRequirements, type SystemRequirements } from './system-requirements.ts'
 import { type Lack, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
@@ -78,7 +78,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   try {
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
     const image = await prepared(source, join(work, 'system'), { ...options, arch })
-    for (const warning of await refuseUnfitSystem(image.path, options.wanted, arch))
+    for (const warning of await checkSystemRequirements(image.path, options.wanted, arch))
       options.onWarning(warning)
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
@@ -203,7 +203,7 @@ async function fillPartitions(
 /** Converts a SlotError to a DiskError, and removes the hint's mention of slots, which do not exist yet. */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
-    return new DiskError('MUSTER_E_DISK_FILE', message, ANOTHER_PLACE, { cause })
+    return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })
   if (code === 'MUSTER_E_SLOT_ARCHITECTURE')
     return new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the machines’ architecture with --arch', {
       cause,

@@ -6,7 +6,7 @@ import { readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
 
 /** The hint for an unusable output directory. USB sticks often use FAT, which lacks owners, links and large files. */
-export const ANOTHER_PLACE =
+export const OUTPUT_LOCATION_HINT =
   'choose another location with --output: an existing directory with enough free space, on a Linux file system such as ext4'
 
 /** Throws if the output path exists, unless it is a regular file that holds an earlier disk image. */
@@ -30,6 +30,11 @@ export async function workBeside(output: string): Promise<string> {
 }
 
 export const unwritten = (output: string, cause: unknown): DiskError =>
-  new DiskError('MUSTER_E_DISK_FILE', `cannot write beside ${output}: ${errorText(cause)}`, ANOTHER_PLACE, {
-    cause,
-  })
+  new DiskError(
+    'MUSTER_E_DISK_FILE',
+    `cannot write beside ${output}: ${errorText(cause)}`,
+    OUTPUT_LOCATION_HINT,
+    {
+      cause,
+    },
+  )

@@ -34,7 +34,7 @@ const PER_MACHINE_KEYS = {
 } as const
 
 /** Throws if the image is unusable, and returns warnings. @param arch the Node.js name of the target architecture */
-export async function refuseUnfitSystem(
+export async function checkSystemRequirements(
   image: string,
   { program, blocks, others, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,

@@ -56,7 +56,7 @@ const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['leaves']>> = {
   writing: 'no',
 }
 /** The GRUB script that lists the machines that skip the installer. */
-export const LEAVING_FILE = 'machines.cfg'
+export const SKIP_LIST_FILE = 'machines.cfg'
 /** Limits the number of tracked machines, because anyone on the network can forge MAC addresses. */
 const MACHINES_MAX = 4_096
 
@@ -125,7 +125,7 @@ export class Machines {
     if (machine === null) return
     if (address !== null) machine.address = address
     if (kind === 'loaded') {
-      if (what === LEAVING_FILE && machine.leaves === 'once') {
+      if (what === SKIP_LIST_FILE && machine.leaves === 'once') {
         machine.leaves = 'no'
         this.#change(machine, 'loading', 'boots its existing system', now)
       }

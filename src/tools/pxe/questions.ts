@@ -20,7 +20,11 @@ export interface Question {
 export type Answer = 'yes' | 'no' | 'wait' | 'nobody'
 
 /** Prompts the user. @param withdrawn aborts when the machine stops waiting @param answer is called at most once */
-export type AskPerson = (question: Question, withdrawn: AbortSignal, answer: (isYes: boolean) => void) => void
+export type ConfirmInstall = (
+  question: Question,
+  withdrawn: AbortSignal,
+  answer: (isYes: boolean) => void,
+) => void
 
 interface PendingQuestion {
   readonly question: Question
@@ -35,10 +39,10 @@ const EXPIRY_MS = 45_000
 const OPEN_MAX = 512
 
 export class Questions {
-  readonly #ask: AskPerson | null
+  readonly #ask: ConfirmInstall | null
   readonly #byMac = new Map<string, PendingQuestion>()
 
-  constructor(ask: AskPerson | null) {
+  constructor(ask: ConfirmInstall | null) {
     this.#ask = ask
   }
 

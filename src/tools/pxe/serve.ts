@@ -12,7 +12,7 @@ import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
 import { makeInstaller } from './installer.ts'
-import { LEAVING_FILE, type Machine, Machines } from './machines.ts'
+import { type Machine, Machines, SKIP_LIST_FILE } from './machines.ts'
 import type { ClusterPlace } from './members.ts'
 import {
   type BootInterface,
@@ -21,7 +21,7 @@ import {
   sharedAddressWarning,
 } from './network-interface.ts'
 import { piecesOf } from './pieces.ts'
-import { type AskPerson, Questions } from './questions.ts'
+import { type ConfirmInstall, Questions } from './questions.ts'
 
 /** The cluster that the installed machines will form, according to the image's cloud-config. */
 export interface ClusterOnDisk {
@@ -31,7 +31,7 @@ export interface ClusterOnDisk {
 }
 
 /** A member of the cluster that this computer is connected to. */
-export interface HeardMember extends ClusterPlace {
+export interface ConnectedMember extends ClusterPlace {
   /** The member's IP address on the LAN. */
   readonly ip: string
   /** Whether the member's MAC address belongs to a machine that this run of the server installed. */
@@ -54,9 +54,9 @@ export interface ServeOptions {
   onReady(card: BootInterface): void
   onMachine(machine: Machine): void
   /** Prompts the user for confirmation. Null if the command is not interactive. */
-  readonly ask: AskPerson | null
+  readonly ask: ConfirmInstall | null
   /** Called for each connected cluster member, possibly several times for the same member. */
-  onMember(member: HeardMember): void
+  onMember(member: ConnectedMember): void
   /** Called once, when the cluster has as many machines as its token expects. */
   onWhole(): void
 }
@@ -129,7 +129,7 @@ function writeSkipList(tftp: string, machines: Machines): void {
   const lines = [...machines.all.values()]
     .filter(({ leaves }) => leaves !== 'no')
     .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
-  const path = join(tftp, LEAVING_FILE)
+  const path = join(tftp, SKIP_LIST_FILE)
   writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
   // The dnsmasq user must be able to read the file, regardless of the umask.
   chmodSync(`${path}.new`, 0o644)

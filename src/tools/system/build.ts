@@ -33,7 +33,7 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
 })
 
 /** Lists the missing build prerequisites other than programs: the Debian keyring and a CPU emulator. */
-export function buildLacks(arch: DebianArchitecture): Lack[] {
+export function missingBuildDependencies(arch: DebianArchitecture): Lack[] {
   const { qemu } = PROCESSORS[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.

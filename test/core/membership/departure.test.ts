@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
-import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../cast.ts'
 
 test('a node that left hears why, and can still read the plan that says so', async () => {
@@ -16,7 +16,7 @@ test('a node that left hears why, and can still read the plan that says so', asy
     stage.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
     stage.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
     expect(told()).toBe(times)
-    stage.pass(REMOVED_TOLD_MS + 1_000)
+    stage.pass(REMOVED_NOTIFY_MS + 1_000)
   }
   const shared = sent(server, 'genesis.share').length
   stage.hear(server, id, { kind: 'genesis.pull' })

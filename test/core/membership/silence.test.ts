@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS } from '../../../src/core/base/timing.ts'
+import { DOWNTIME_SAVE_MS, SILENCE_GAP_MAX_MS } from '../../../src/core/base/timing.ts'
 import { silentMs } from '../../../src/core/membership/silence.ts'
 import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../cast.ts'
 
@@ -52,7 +52,7 @@ describe('the count of a lost server', () => {
     stage.until(() => isFormed(stage))
     const minutes = minutesIn(stage, lost)
     expect(minutes).toBeGreaterThan(4.5)
-    expect(minutes).toBeLessThan(5 + (2 * SILENCE_KEPT_MS) / MINUTE)
+    expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
   })
 
   test('begins anew where the server lived while its leader was off', async () => {

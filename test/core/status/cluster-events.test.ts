@@ -4,12 +4,12 @@ import {
   clusterEventSchema,
   clusterEventsOf,
   type DeliveredEvents,
+  deliveredEventsSchema,
   idsOfSame,
+  MAINTENANCE_EVENT_DELAY_MS,
   PROBLEM_PATIENCE_MS,
   QUORUM_PATIENCE_MS,
-  SILENCE_PATIENCE_MS,
-  TURN_PATIENCE_MS,
-  toldSchema,
+  UNREACHABLE_EVENT_DELAY_MS,
 } from '../../../src/core/status/cluster-events.ts'
 import type {
   HistoryEntry,
@@ -34,7 +34,7 @@ class Watcher {
     this.now += afterMs
     const { told, notices, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
     // As it comes back from the disk.
-    this.told = toldSchema.parse(JSON.parse(JSON.stringify(told)))
+    this.told = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
     return notices.map((notice) => clusterEventSchema.parse(notice))
   }
@@ -155,7 +155,7 @@ describe('a person is told', () => {
       const begun = since(watcher.now)
       const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', since: begun })
       watcher.change({ nodes: [node(0), node(1, { alive: false }), node(2)], problems: [silent] })
-      ids.push(watcher.look(SILENCE_PATIENCE_MS)[0]?.id)
+      ids.push(watcher.look(UNREACHABLE_EVENT_DELAY_MS)[0]?.id)
       watcher.change({ nodes, problems: [] })
       watcher.look()
       watcher.change({
@@ -182,7 +182,7 @@ describe('a person is told', () => {
       message: 'rack-2 is unreachable',
     })
     watcher.change({ nodes, problems: [silent] })
-    expect(watcher.events(SILENCE_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
     // The problem goes with the quorum's return, but the server is still lost.
     watcher.change({ problems: [] })
@@ -201,7 +201,7 @@ describe('a person is told', () => {
       message: 'rack-2 is unreachable',
     })
     watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [silent] })
-    const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
+    const [notice, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
     expect(notice).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
     expect(notice?.message).toBe('rack-2 is unreachable: it is off, asleep or disconnected')
@@ -226,7 +226,7 @@ describe('a person is told', () => {
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
     const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
     watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
-    const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
+    const [notice, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
     expect(notice?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are unreachable/)
     watcher.change({ problems: [...problems, problem({ since: since(START) })] })
@@ -251,7 +251,7 @@ describe('a person is told', () => {
       watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent], ...turn })
       expect(watcher.events()).toEqual([])
     }
-    expect(watcher.events(TURN_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.events(MAINTENANCE_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.events(1)).toEqual(['server.lost'])
   })
 
@@ -260,7 +260,7 @@ describe('a person is told', () => {
     watcher.look()
     const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
-    expect(watcher.events(SILENCE_PATIENCE_MS)).toEqual(['server.lost'])
+    expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS)).toEqual(['server.lost'])
     watcher.enter('replace-dead', 'rack-2 is dead: another node takes its place')
     expect(watcher.events()).toEqual(['server.replaced'])
     watcher.change({ nodes: [node(0), node(2)], problems: [] })
@@ -275,7 +275,7 @@ describe('a person is told', () => {
     expect(watcher.events()).toEqual([])
     const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
-    const [lost] = watcher.look(SILENCE_PATIENCE_MS)
+    const [lost] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     watcher.enter('remove', 'rack-2 is leaving the cluster')
     watcher.change({ nodes: [node(0), node(2)], problems: [] })
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', id: `${lost?.id}:over` }])

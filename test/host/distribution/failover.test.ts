@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
-import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
+import { isKubeletUnreachable } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { mayMove, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { resolveReleasedPods } from '../../../src/host/distribution/failover/released-pods.ts'
-import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
+import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
@@ -223,7 +223,10 @@ it('a machine is not silent whose kubelet’s port accepts, or refuses', async (
   onTestFinished(() => void server.close())
   await once(server, 'listening')
   const ports = [(server.address() as AddressInfo).port, await freePort()]
-  expect(await Promise.all(ports.map((port) => isKubeletSilent('127.0.0.1', port)))).toEqual([false, false])
+  expect(await Promise.all(ports.map((port) => isKubeletUnreachable('127.0.0.1', port)))).toEqual([
+    false,
+    false,
+  ])
 })
 
 it.each([
@@ -236,7 +239,7 @@ it.each([
   const knob = join(directory, 'timeout')
   writeFileSync(knob, before)
   const asked = Promise.withResolvers<void>()
-  const loop = forgetUnansweredConnections(() => {
+  const loop = shortenConntrackTimeout(() => {
     asked.resolve()
     return isOn
   }, knob)

@@ -20,7 +20,7 @@ const scene = (): Nodes => {
  */
 function disableOriginFallback(): void {
   const timeouts: Record<`CONTENT_${'SETTLE' | 'TURN' | 'STALL'}_MS`, number> = timing
-  for (const name of ['CONTENT_SETTLE_MS', 'CONTENT_TURN_MS', 'CONTENT_STALL_MS'] as const) {
+  for (const name of ['CONTENT_SETTLE_MS', 'DOWNLOAD_STAGGER_MS', 'CONTENT_STALL_MS'] as const) {
     const spy = vi.spyOn(timeouts, name, 'get').mockReturnValue(3_600_000)
     onTestFinished(() => spy.mockRestore())
   }

@@ -107,7 +107,7 @@ class Notes implements CoreHost {
   orderAddress: CoreHost['orderAddress'] = () => undefined
   orderOs: CoreHost['orderOs'] = () => undefined
   orderFailover = (): void => undefined
-  isKubeletSilent = async () => false
+  isKubeletUnreachable = async () => false
   orderServing = (): void => undefined
   shortApps = async () => ({ short: null })
   orderGuardedCommand = (): void => undefined

@@ -22,7 +22,7 @@ import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.t
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
-import { readKnownSigns } from '../../../src/host/state/hardware-ids-file.ts'
+import { readHardwareIds } from '../../../src/host/state/hardware-ids-file.ts'
 import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
@@ -183,7 +183,7 @@ describe('what b34da5e0 left beside the state', () => {
 
   it('is how the network and people know the machine', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
-    expect(readKnownSigns(server)?.disks).toHaveLength(1)
+    expect(readHardwareIds(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
       'rollout.done',
       'rollout.done',

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { programArchitecture } from '../../../src/host/os/images/inspect-image.ts'
 import {
-  refuseUnfitSystem,
+  checkSystemRequirements,
   type SystemRequirements,
 } from '../../../src/tools/disk-images/system-requirements.ts'
 
@@ -44,7 +44,7 @@ it.each([
   ['one with k3s', [...DEBIAN, 'usr/bin/k3s'], K3S],
   ['one with k3s elsewhere', [...KAIROS, 'opt/k3s'], { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } }],
 ])('takes a system that boots: %s', async (_, files, wanted) => {
-  expect(await refuseUnfitSystem(await imageOf(files), wanted)).toEqual([])
+  expect(await checkSystemRequirements(await imageOf(files), wanted)).toEqual([])
 })
 
 const without = (file: string): string[] => DEBIAN.filter((each) => each !== file)
@@ -88,7 +88,7 @@ it.each([
     /remove distribution\.bin from/,
   ],
 ] as const)('refuses %s', async (_, files, wanted, message, hint) => {
-  const refused = refuseUnfitSystem(await imageOf(files), wanted)
+  const refused = checkSystemRequirements(await imageOf(files), wanted)
   await expect(refused).rejects.toMatchObject({
     code: 'MUSTER_E_DISK_SYSTEM',
     message: expect.stringMatching(message),
@@ -98,15 +98,15 @@ it.each([
 
 it('refuses a Kairos whose own provider would act on the configuration, beside which muster does not start', async () => {
   const image = await imageOf([...KAIROS, 'system/providers/agent-provider-kairos'])
-  expect(await refuseUnfitSystem(image, { ...NOTHING, blocks: { muster: {} } })).toEqual([])
-  await expect(refuseUnfitSystem(image, { ...NOTHING, blocks: { p2p: {} } })).rejects.toMatchObject({
+  expect(await checkSystemRequirements(image, { ...NOTHING, blocks: { muster: {} } })).toEqual([])
+  await expect(checkSystemRequirements(image, { ...NOTHING, blocks: { p2p: {} } })).rejects.toMatchObject({
     message: expect.stringContaining('/system/providers/agent-provider-kairos'),
     hint: expect.stringMatching(/use a \*core\* image/),
   })
 })
 
 it('takes a system without k3s, and says that its machines must download that', async () => {
-  expect(await refuseUnfitSystem(await imageOf(DEBIAN), K3S)).toEqual([
+  expect(await checkSystemRequirements(await imageOf(DEBIAN), K3S)).toEqual([
     expect.stringMatching(/has no k3s .* need the internet or a bundle/),
   ])
 })
@@ -117,14 +117,17 @@ it('refuses a k3s for another processor', async () => {
   const [other, machine] = process.arch === 'arm64' ? ['x64', 62] : ['arm64', 183]
   program.writeUInt16LE(machine, 0x12)
   const image = await imageOf([...DEBIAN, 'usr/bin/k3s'], program)
-  await expect(refuseUnfitSystem(image, K3S)).rejects.toThrow(`/usr/bin/k3s is built for ${other}`)
+  await expect(checkSystemRequirements(image, K3S)).rejects.toThrow(`/usr/bin/k3s is built for ${other}`)
 })
 
 it.each([
   ['', DEBIAN, /build accounts and settings into the image$/],
   [', cloud-init neither', [...DEBIAN, 'usr/bin/cloud-init'], /cloud-init does not read \/oem; .*nocloud/],
 ] as const)('says which settings nobody in the system reads%s', async (_, files, how) => {
-  const [said] = await refuseUnfitSystem(await imageOf(files), { ...NOTHING, others: ['users', 'hostname'] })
+  const [said] = await checkSystemRequirements(await imageOf(files), {
+    ...NOTHING,
+    others: ['users', 'hostname'],
+  })
   expect(said).toContain('reads users, hostname from the cloud-config')
   expect(said).toMatch(how)
 })
@@ -132,7 +135,7 @@ it.each([
 it('says only what muster’s own Debian leaves out of the cloud-config', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
   const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
-  expect(await refuseUnfitSystem(image, wanted)).toEqual([
+  expect(await checkSystemRequirements(image, wanted)).toEqual([
     'a fault',
     'only `muster image build` reads `packages:`',
   ])
@@ -140,7 +143,7 @@ it('says only what muster’s own Debian leaves out of the cloud-config', async 
 
 it('refuses a configuration whose files machines would not find', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
-  const naming = (file: string) => refuseUnfitSystem(image, { ...NOTHING, files: [file] })
+  const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
   expect(await naming('/etc/muster/password')).toEqual([])
   await expect(naming('/etc/muster/ca.pem')).rejects.toThrow(/names \/etc\/muster\/ca\.pem, .* not find/)
   await expect(naming('/usr/local/password')).rejects.toThrow(/\/usr\/local\/password/)

@@ -20,7 +20,7 @@ import {
   backupToTake,
   beginFromBackup,
   isReplaceable,
-  settingsAfterGivingUp,
+  settingsAfterCancelledRestore,
   withoutBackup,
 } from '../backup.ts'
 import type { Cause, CommandCause } from '../causes.ts'
@@ -398,7 +398,7 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   const from = isKept ? datastore : withoutBackup(datastore)
   // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   const halted = haltedWithoutLock(plan, `a person ended the act of ${nameOf(plan, act.node)}`)
-  const settings = isKept ? plan.settings : settingsAfterGivingUp(plan)
+  const settings = isKept ? plan.settings : settingsAfterCancelledRestore(plan)
   const changes = { ...halted, settings, act: null, datastore: { ...from, aborted, remains } }
   return { changes, node: act.node, name: 'act-broken' }
 }

@@ -6,7 +6,7 @@ import {
   heartbeatIn,
   heartbeatsOf,
   heartbeatToStore,
-  isHeartbeatByPerson,
+  isHeartbeatUserDefined,
   withHeartbeat,
 } from '../../kubernetes/etcd-heartbeat.ts'
 import { withOldHeartbeat } from '../../old-formats/settings.ts'
@@ -34,7 +34,7 @@ export function changeHeartbeat(plan: Plan, heartbeatMs: number, next: NextPlan)
   const isNew =
     heartbeatMs !== heartbeatIn(settingsOf(plan)) && heartbeatsOf(distribution).includes(heartbeatMs)
   if (!isNew || plan.act !== null || settingsUnderWay(plan) !== null || isOsUnderWay(plan)) return null
-  if (k3s !== null && (k3s.external || isHeartbeatByPerson(k3s))) return null
+  if (k3s !== null && (k3s.external || isHeartbeatUserDefined(k3s))) return null
   const updated = settingsWithHeartbeat(plan, settings, heartbeatMs)
   if (updated === null) return null
   if (updated.k3s === null) return next({ settings: updated }, null)

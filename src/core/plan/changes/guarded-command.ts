@@ -89,9 +89,9 @@ export function grantCommandLock(
 export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 
-export const isRebootTold = ({ history }: Plan, node: NodeId, since: number): boolean =>
+export const isRebootRecorded = ({ history }: Plan, node: NodeId, since: number): boolean =>
   history.some((line) => line.cause === 'unguarded' && line.node === node && line.index > since)
 
 export function noteUnguarded(plan: Plan, node: NodeId, since: number, next: NextPlan): Plan | null {
-  return isServer(plan, node) && !isRebootTold(plan, node, since) ? next({}, node) : null
+  return isServer(plan, node) && !isRebootRecorded(plan, node, since) ? next({}, node) : null
 }

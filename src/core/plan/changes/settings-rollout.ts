@@ -101,7 +101,7 @@ export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout |
     ? rollout
     : { ...rollout, snapshot: { ...rollout.snapshot, taken: true } }
 
-export function turnAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function startAgentStep(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || serversLeft(plan).length > 0) return null
   if (rollout.under.length >= rollout.maxUnavailable) return null
@@ -109,7 +109,7 @@ export function turnAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | null
   return next({ rollout: { ...rollout, under: [...rollout.under, node] } }, node)
 }
 
-export function turnedAgent(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
+export function completeAgentStep(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'settings')
   if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node))
     return null

@@ -11,7 +11,7 @@ import type { Plan } from '../plan.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { restoreError, snapshotToTake } from '../rollback-restore.ts'
 import { type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
-import { giveUpSnapshot } from './datastore.ts'
+import { abandonSnapshot } from './datastore.ts'
 import { beginOsRollback, downtimeError, upgradeError } from './os.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 import { paused, resumed } from './rollout.ts'
@@ -99,5 +99,5 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   const error = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (error !== null) return refuse(error)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
-  return { ...storeRollout(withoutRestore, aborted), ...giveUpSnapshot(plan) }
+  return { ...storeRollout(withoutRestore, aborted), ...abandonSnapshot(plan) }
 }

@@ -29,7 +29,7 @@ export interface Entrance {
   readonly apps: ReadonlySet<Workload>
 }
 
-export function entrancesOf(index: WorkloadIndex): Entrance[] {
+export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
   const { ingresses, classes, services, workloads } = index.read
   const serviceNamed = new Map(services.map((service) => [fullName(service), service]))
   const running = CONTROLLERS.map(({ ofClass, ofImage }) => ({

@@ -1,7 +1,7 @@
 /** Determines whether each app is up from its clients' point of view, and if not, why. */
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isDown, isUp } from '../health.ts'
-import { type Entrance, entrancesOf } from './ingress.ts'
+import { type Entrance, ingressGroupsOf } from './ingress.ts'
 import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
@@ -22,7 +22,7 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(
     index.read.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
-  const entrances = entrancesOf(index)
+  const entrances = ingressGroupsOf(index)
   const areDown = (controllers: Entrance['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
   const isClosed = ({ controllers }: Entrance): boolean => index.hasNoEntryPoint || areDown(controllers)

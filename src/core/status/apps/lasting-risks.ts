@@ -1,6 +1,6 @@
 /** Raises an event for apps that stay on a single machine. It is replicated as an outage, so it is sent once. */
 import { joinNames } from '../../base/join-names.ts'
-import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInTurn } from '../cluster-events.ts'
+import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInMaintenance } from '../cluster-events.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
@@ -36,7 +36,7 @@ export function watchRisks(
   )
   const reported = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
   const risky =
-    machinesInTurn(status).length > 0
+    machinesInMaintenance(status).length > 0
       ? []
       : apps.filter((app) => app.risk != null && !reported.has(keyOf(app)))
   const sinceOf = (app: AppHealth): number => before.untold.get(keyOf(app)) ?? wallMs

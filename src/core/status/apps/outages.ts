@@ -11,7 +11,7 @@ import {
   clusterEventSchema,
   endOf,
   MESSAGE_MAX,
-  machinesInTurn,
+  machinesInMaintenance,
 } from '../cluster-events.ts'
 import { type AppHealth, isDown } from '../health.ts'
 import type { StatusDocument } from '../status.ts'
@@ -80,7 +80,7 @@ export function watchApps(
   const reported = new Set(
     outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])),
   )
-  const isPlanned = machinesInTurn(status).length > 0 || status.restore !== undefined
+  const isPlanned = machinesInMaintenance(status).length > 0 || status.restore !== undefined
   const suspects = [...down]
     .filter(([key]) => !reported.has(key))
     .map(([key, app]) => {

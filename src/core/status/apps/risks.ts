@@ -4,7 +4,7 @@ import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isKubernetesOwn } from '../health.ts'
 import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
 import { missingImagesOf, movablePodOf } from './images.ts'
-import { type Entrance, entrancesOf } from './ingress.ts'
+import { type Entrance, ingressGroupsOf } from './ingress.ts'
 import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
 
 const MACHINES_NAMED = 3
@@ -25,7 +25,7 @@ export function risksOf(index: WorkloadIndex): string[] {
     return machine === undefined || others.length > 0 ? [] : [{ machine, what, isShared }]
   }
   const { workloads } = index.read
-  const entrances = entrancesOf(index)
+  const entrances = ingressGroupsOf(index)
   const controllers = new Set(entrances.flatMap((entrance) => entrance.controllers))
   const dns = workloads.filter(isDns)
   const apps = workloads.filter(

@@ -3,7 +3,7 @@ import { joinNames } from '../../base/join-names.ts'
 import { parseFlags } from '../../kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../kubernetes/settings.ts'
 import type { StatusDocument } from '../status.ts'
-import { entrancesOf } from './ingress.ts'
+import { ingressGroupsOf } from './ingress.ts'
 import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 
 /** k3s installs Traefik and its load balancer within this time of its first start. */
@@ -17,7 +17,7 @@ export function unansweredOf(
   wallMs: number,
 ): string[] {
   const isOld = ({ createdAt }: { readonly createdAt: number }): boolean => wallMs - createdAt >= INSTALL_MS
-  const unserved = entrancesOf(index).filter(
+  const unserved = ingressGroupsOf(index).filter(
     ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
   )
   // Skip Services of k3s' load balancer. They lose their address while its DaemonSet is down, which is shown already.

@@ -8,7 +8,7 @@
  */
 import { crowdingOf } from '../../../core/status/apps/crowding.ts'
 import { type AppPod, keyOf, type WorkloadIndex } from '../../../core/status/apps/workloads.ts'
-import { machinesInTurn } from '../../../core/status/cluster-events.ts'
+import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isKubernetesOwn } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
@@ -34,7 +34,7 @@ export interface SpreadAction {
 
 /** Whether no rollout or restore is running. Both move pods themselves, so spreading waits for them. */
 export const isCalm = (status: StatusDocument): boolean =>
-  machinesInTurn(status).length === 0 &&
+  machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&
   [status.rollout, status.beside].every((rollout) => rollout?.state !== 'running')
 

@@ -9,7 +9,7 @@ import { connect, createSecureContext, type SecureContext, type TLSSocket } from
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { turnsFor } from '../../base/turns.ts'
+import { limitConcurrency } from '../../base/turns.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
@@ -56,7 +56,7 @@ interface BoundMember {
 
 export function overHttps(site: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
-  const inTurn = turnsFor(CONNECTING_MAX)
+  const inTurn = limitConcurrency(CONNECTING_MAX)
   const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
   return {
     async open(request, signal) {

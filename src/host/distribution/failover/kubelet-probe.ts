@@ -10,7 +10,7 @@ const KUBELET_PORT = 10_250
  * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because pods
  * keep running while k3s restarts. The probe always takes PROBE_MS, which gives the machine's daemon time to reply too.
  */
-export async function isKubeletSilent(address: string, port = KUBELET_PORT): Promise<boolean> {
+export async function isKubeletUnreachable(address: string, port = KUBELET_PORT): Promise<boolean> {
   let isUnreachable = true
   const socket = connect({ host: address, port })
   socket.once('connect', () => {

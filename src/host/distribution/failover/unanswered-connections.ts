@@ -15,10 +15,7 @@ const SECONDS = '5'
 /** The sysctl file is polled, because it exists only after kube-proxy has loaded the conntrack module. */
 const POLL_MS = 10_000
 
-export const forgetUnansweredConnections = (
-  isWanted: () => boolean,
-  sysctlPath = SYSCTL_PATH,
-): ControllerLoop =>
+export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SYSCTL_PATH): ControllerLoop =>
   new ControllerLoop({
     async reconcile() {
       if (isWanted() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_SECONDS)

@@ -1,5 +1,5 @@
 /** Uses the interface's packet counters, which are cheap to read, to decide when `wg show` is worth running. */
-import { POLL_BUSY_MS, POLL_TALKING_MS, PRESENCE_MS, PRESENCE_QUIET_MS } from './mesh-timing.ts'
+import { POLL_ACTIVE_MS, POLL_BUSY_MS, PRESENCE_MS, PRESENCE_QUIET_MS } from './mesh-timing.ts'
 
 export interface PacketCounters {
   readonly sent: number
@@ -32,7 +32,7 @@ export class InterfaceActivity {
     const isAnswered = packets.received !== this.#last.received
     this.#isQuiet = !isAnswered && packets.sent === this.#last.sent
     this.#last = packets
-    const intervalMs = isAnswered && !this.#hasUnansweredData ? POLL_TALKING_MS : POLL_BUSY_MS
+    const intervalMs = isAnswered && !this.#hasUnansweredData ? POLL_ACTIVE_MS : POLL_BUSY_MS
     return packets.sent !== this.#atLastPoll.sent && now - this.#polledAt >= intervalMs - POLL_BUSY_MS / 2
   }
 }

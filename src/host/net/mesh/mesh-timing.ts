@@ -55,7 +55,7 @@ export const QUEUE_BYTES_MAX = 256 * 1024
 /** The maximum size of one write to a tunnel. It fits in the 64 KiB frames of Noise and yamux. */
 export const PIECE_BYTES = 60 * 1024
 /** How long a tunnel batches datagrams. A write has a fixed cost of up to ten times that of a datagram. */
-export const PIECES_APART_MS = 2
+export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually grants 0.2 MiB, twice the default. */
 export const RECEIVED_BYTES = 1024 * 1024
 export const HELD_BYTES_MAX = 512 * 1024
@@ -89,7 +89,7 @@ export const PUNCH_TURN_MS = 2_000
 /** How long to wait after successful hole punching for datagrams still in the tunnel to drain. */
 export const PUNCH_SETTLE_MS = 500
 /** The minimum interval between hole punching attempts with one peer. Each attempt runs `wg` about 14 times. */
-export const PUNCH_APART_MS = 1_000
+export const PUNCH_INTERVAL_MIN_MS = 1_000
 /** The backoff range for hole punching. Each attempt delays traffic by 0.4 s, and some NATs never allow success. */
 export const PUNCH_MIN_MS = 1_000
 export const PUNCH_MAX_MS = 600_000
@@ -97,6 +97,6 @@ export const PUNCH_MAX_MS = 600_000
 /** The poll interval while sent data gets no reply. Slower polls would miss a dead path, as TCP soon backs off. */
 export const POLL_BUSY_MS = 1_000
 /** The poll interval while the interface both sends and receives. The path to one peer may still be dead. */
-export const POLL_TALKING_MS = 5_000
+export const POLL_ACTIVE_MS = 5_000
 /** The minimum interval between keepalives sent after an address change. Each costs a `wg` call and 32 bytes a peer. */
-export const ROAMING_APART_MS = 3_000
+export const ROAMING_INTERVAL_MS = 3_000

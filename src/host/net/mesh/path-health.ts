@@ -65,7 +65,7 @@ export const isSilent = ({ path, silentMs, failures }: PathHealth): boolean =>
   path === 'direct' && silentMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
 
 /** Whether a relayed path has just exceeded the timeout for unanswered data, so its connection may be dead. */
-export const fellSilent = (before: PathHealth | null, { path, silentMs }: PathHealth): boolean =>
+export const becameUnresponsive = (before: PathHealth | null, { path, silentMs }: PathHealth): boolean =>
   path === 'relayed' && silentMs >= UNANSWERED_MS && (before?.silentMs ?? 0) < UNANSWERED_MS
 
 export const isDoubtful = ({ path, silentMs }: PathHealth): boolean =>

@@ -27,7 +27,7 @@ import { PeerTunnel, type TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
 import type { TcpTunnel } from './nat-traversal/tcp-tunnel.ts'
 import {
   afterPunching,
-  fellSilent,
+  becameUnresponsive,
   isDoubtful,
   isPunchingDue,
   isSilent,
@@ -165,7 +165,7 @@ export class PeerPath {
     const route = this.#routeOf(kind, seen?.endpoint ?? null, step.why)
     this.recordRoute(route)
     this.#mtu.saw(route, seen?.sentBytes ?? 0)
-    if (fellSilent(before, health)) this.#shared.network?.suspect(this.peer.id)
+    if (becameUnresponsive(before, health)) this.#shared.network?.suspect(this.peer.id)
     if (this.#shared.network !== null) this.#updateTunnel(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
   }
 
@@ -269,7 +269,7 @@ export class PeerPath {
       network,
       wireguardPort,
       count,
-      onWord: (message) => {
+      onControlMessage: (message) => {
         const tcp = this.#tcpTunnel
         if (tcp === null) return
         if (message.kind !== 'please') this.#ensurePunching(tcp).take(message)

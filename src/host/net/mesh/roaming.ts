@@ -4,7 +4,7 @@
  */
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
-import { ROAMING_APART_MS } from './mesh-timing.ts'
+import { ROAMING_INTERVAL_MS } from './mesh-timing.ts'
 
 export class Roaming {
   readonly #onMoved: () => void
@@ -28,7 +28,7 @@ export class Roaming {
     if (hasMoved || this.#connected.some((peer) => !there.has(peer))) this.#isNew = true
     this.#addresses = addresses
     this.#connected = connected
-    if (!this.#isNew || now - this.#notifiedAt < ROAMING_APART_MS) return false
+    if (!this.#isNew || now - this.#notifiedAt < ROAMING_INTERVAL_MS) return false
     this.#isNew = false
     this.#notifiedAt = now
     return true

@@ -64,7 +64,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   onDistances?(far: readonly FarPeer[]): void
   pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
   /** Called when a clone is detected: another machine that has this machine's private key. */
-  onTwin?(ip: string): void
+  onCloneDetected?(ip: string): void
 }
 
 export interface Network {
@@ -86,7 +86,7 @@ export interface Network {
   /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */
   suspect(peer: NodeId | null): void
   /** Dials addresses from an untrusted source. Returns whether a machine of this network answered. */
-  dialStranger(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
+  dialUnverified(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
   setRevoked(peers: readonly NodeId[]): void
   /** Switches to the keys of a rotated token, and disconnects non-members that use an old key. */
   renew(psk: Uint8Array, mdnsTag: string): Promise<void>
@@ -220,7 +220,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     addresses,
     ...peers,
     dial: dialling.dial,
-    dialStranger: dialling.dialStranger,
+    dialUnverified: dialling.dialUnverified,
     known: dialling.known,
     relayTicket: relay.relayTicket,
     useRendezvous: relay.useRendezvous,

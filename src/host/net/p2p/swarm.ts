@@ -13,8 +13,8 @@ import { announcedAddresses, type IsClusterInternal } from './addresses/cluster-
 import { type AddressManager, linkLocalAddresses } from './addresses/own-addresses.ts'
 import { withRemoteIp } from './addresses/resolved-ip.ts'
 import type { Gatekeeper } from './admission/connection-gater.ts'
-import { type ConnectionCounter, STRANGERS_MAX } from './connections/connection-limit.ts'
-import { frugalYamux } from './connections/yamux.ts'
+import { type ConnectionCounter, NON_MEMBER_CONNECTIONS_MAX } from './connections/connection-limit.ts'
+import { createYamux } from './connections/yamux.ts'
 import { musterDht, type RecordRules } from './discovery/dht.ts'
 import type { DhtStore } from './discovery/dht-store.ts'
 import { createMdnsDiscovery, type MdnsDiscovery } from './discovery/mdns.ts'
@@ -26,7 +26,7 @@ const TCP_DIAL: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_0
 const HANDSHAKE_MS = 10_000
 
 const CONNECTION_LIMITS = {
-  maxConnections: STRANGERS_MAX,
+  maxConnections: NON_MEMBER_CONNECTIONS_MAX,
   // These limits allow a whole rack to boot at once. libp2p's defaults are 5 connections a second and 10 pending.
   inboundConnectionThreshold: 100,
   maxIncomingPendingConnections: 100,
@@ -82,7 +82,7 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
     transports: [tcp({ dialOpts: TCP_DIAL })],
     connectionProtector: withRemoteIp(options.gate.protector),
     connectionEncrypters: [noise()],
-    streamMuxers: [frugalYamux()],
+    streamMuxers: [createYamux()],
     connectionManager: CONNECTION_LIMITS,
     connectionMonitor: { enabled: false },
     connectionGater: gater(options),

@@ -7,7 +7,7 @@ import { type Ping, ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import type { AddressManager } from '../p2p/addresses/own-addresses.ts'
-import { frugalYamux } from '../p2p/connections/yamux.ts'
+import { createYamux } from '../p2p/connections/yamux.ts'
 
 interface Services extends Record<string, unknown> {
   readonly identify: Identify
@@ -31,7 +31,7 @@ export const publicParts = () => ({
   nodeInfo: { userAgent: 'js-libp2p' },
   transports: [tcp()],
   connectionEncrypters: [noise()],
-  streamMuxers: [frugalYamux()],
+  streamMuxers: [createYamux()],
   connectionMonitor: { enabled: false },
 })
 

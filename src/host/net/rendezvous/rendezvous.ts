@@ -47,7 +47,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
     | 'connected'
     | 'inboundPeers'
     | 'known'
-    | 'dialStranger'
+    | 'dialUnverified'
     | 'useRendezvous'
     | 'upgradeStream'
     | 'routeTo'
@@ -181,7 +181,7 @@ async function dialDiscovered(
   const waiting = shuffled(others).slice(0, DIALS_MAX)
   const work = async (): Promise<void> => {
     for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop())
-      if (await network.dialStranger(next, signal)) met += 1
+      if (await network.dialUnverified(next, signal)) met += 1
   }
   await Promise.all(Array.from({ length: DIALS_AT_ONCE }, work))
   return met

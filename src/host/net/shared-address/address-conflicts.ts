@@ -1,7 +1,7 @@
 /** Finds other machines that use the shared address: before this server takes it, and while it holds it. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { HeldAddress } from './held-address.ts'
-import { answererOf, isRefused, rivalOf } from './network-interface.ts'
+import { findDuplicateMac, isRefused, resolveMacAddress } from './network-interface.ts'
 import { contested, taken } from './problems.ts'
 
 /** How long to wait before trying again when a machine outside the cluster uses the shared address. */
@@ -38,17 +38,17 @@ export class AddressConflicts {
 
   /** Probes the LAN for the address, and starts backing off if another machine answers. */
   async isTaken(address: string, card: string): Promise<boolean> {
-    const mac = await answererOf(address, card)
+    const mac = await resolveMacAddress(address, card)
     if (mac !== null) this.#backOff(address, mac)
     return mac !== null
   }
 
   /** Checks for duplicates. Returns `refused` if the kernel found one, or `moved` if the address was released. */
-  async lookForRival(held: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
+  async checkForDuplicate(held: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
     const mine = held.placed
     if (mine === null) return 'moved'
     const { address, card } = mine
-    const [isNotOurs, rival] = [await isRefused(address, card), await rivalOf(address, card)]
+    const [isNotOurs, rival] = [await isRefused(address, card), await findDuplicateMac(address, card)]
     if (held.placed !== mine) return 'moved'
     if (isNotOurs) this.#backOff(address, null)
     this.#duplicateProblems = rival === null ? [] : [contested(address, rival)]

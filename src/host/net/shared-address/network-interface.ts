@@ -154,7 +154,7 @@ const ANSWER_MS = 1_200
 const POLL_MS = 100
 
 /** Returns the MAC address of the machine that currently answers for this IP address, or null. */
-export async function answererOf(address: string, device: string): Promise<string | null> {
+export async function resolveMacAddress(address: string, device: string): Promise<string | null> {
   await runNetworkTool('ip', ['neighbour', 'delete', address, 'dev', device])
   await sendFrom(null, address)
   // Use a deadline instead of counting attempts, because `ip` can take a second on a very busy machine.
@@ -182,7 +182,7 @@ export async function isRefused(address: string, device: string): Promise<boolea
 }
 
 /** Returns the MAC address of another machine that also uses this IPv4 address. IPv6 prevents duplicates itself. */
-export async function rivalOf(address: string, device: string): Promise<string | null> {
+export async function findDuplicateMac(address: string, device: string): Promise<string | null> {
   if (isIPv6(address)) return null
   // Packets to a local address never leave the machine. To send an ARP request anyway, add a neighbour entry with the
   // broadcast MAC address in the `probe` state, which the kernel then probes.

@@ -194,7 +194,7 @@ class AddressController implements SharedAddress {
   /** Checks whether another machine uses the address. That cannot be prevented, so report it and re-announce. */
   #checkDuplicate(): void {
     this.#conflicts
-      .lookForRival(this.#held)
+      .checkForDuplicate(this.#held)
       .then((found) => {
         if (found === 'moved') return
         if (found === 'refused') this.#problems = this.#conflicts.strangerProblems

@@ -67,7 +67,7 @@ const CHECKS = {
 export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
 /** The checks that are valid while the cluster runs. The port and IP range checks would flag the cluster itself. */
-export const CHECKS_BESIDE_MESH: readonly CheckName[] = ['programs', 'disk']
+export const CHECKS_WHILE_RUNNING: readonly CheckName[] = ['programs', 'disk']
 
 export interface PreflightResult {
   readonly problems: readonly HostProblem[]

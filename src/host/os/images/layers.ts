@@ -17,7 +17,7 @@ import { tarEntries } from '../../base/files/tar.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { explainDenial, likelyDenial } from '../../base/security-policy.ts'
 import { SlotError } from '../slot-engine.ts'
-import { unpackedFrames } from './zstd.ts'
+import { decompressZstdFrames } from './zstd.ts'
 
 const WHITEOUT = '.wh.'
 const OPAQUE = '.wh..wh..opq'
@@ -167,7 +167,7 @@ async function uncompressed(path: string): Promise<Readable> {
   const source = createReadStream(path)
   const isGzip = head[0] === 0x1f && head[1] === 0x8b
   const isZstd = head[0] === 0x28 && head[1] === 0xb5 && head[2] === 0x2f && head[3] === 0xfd
-  if (isZstd) return Readable.from(unpackedFrames(source), { objectMode: false })
+  if (isZstd) return Readable.from(decompressZstdFrames(source), { objectMode: false })
   if (!isGzip) return source
   const plain = createGunzip()
   // Forward read errors to the consumer of the decompressed stream.

@@ -5,7 +5,7 @@
 import { createReadStream } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { SlotError } from '../slot-engine.ts'
-import { unpackedFrames } from './zstd.ts'
+import { decompressZstdFrames } from './zstd.ts'
 
 /** The sizes of a PE section header and of a cpio entry header (cpio(5), "New ASCII Format"). */
 const SECTION_BYTES = 40
@@ -15,7 +15,9 @@ const END = 'TRAILER!!!'
 
 export async function namesInUki(path: string, wanted: readonly string[]): Promise<ReadonlySet<string>> {
   const { start, bytes } = await sectionOf(path, '.initrd')
-  const archive = new ByteReader(unpackedFrames(createReadStream(path, { start, end: start + bytes - 1 })))
+  const archive = new ByteReader(
+    decompressZstdFrames(createReadStream(path, { start, end: start + bytes - 1 })),
+  )
   const found = new Set<string>()
   try {
     while (found.size < wanted.length) {

@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream'
 import { createZstdDecompress, type ZstdDecompress } from 'node:zlib'
 import { asError } from '../../base/as-error.ts'
 
-export async function* unpackedFrames(packed: Readable): AsyncGenerator<Uint8Array, void, undefined> {
+export async function* decompressZstdFrames(packed: Readable): AsyncGenerator<Uint8Array, void, undefined> {
   const chunks = packed[Symbol.asyncIterator]() as AsyncIterator<Uint8Array>
   try {
     for (let rest = await next(chunks); rest !== null; ) {

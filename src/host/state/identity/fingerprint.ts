@@ -41,7 +41,7 @@ function dmiUuid(root: string): string | null {
   return /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? uuid : null
 }
 
-export function machineSigns(root = '/'): HardwareIds {
+export function machineHardwareIds(root = '/'): HardwareIds {
   const boards = [dmiUuid(root), ...BOARD_FILES.map((file) => readLine(join(root, file)))]
   const board = boards.find((id) => id != null && isSerial(id))
   return {

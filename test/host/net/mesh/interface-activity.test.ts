@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { InterfaceActivity } from '../../../../src/host/net/mesh/interface-activity.ts'
-import { POLL_BUSY_MS, POLL_TALKING_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
+import { POLL_ACTIVE_MS, POLL_BUSY_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 
 /** Until WireGuard's state is due. `sent` and `received` are packets per second. */
 function secondsUntilDue(sent: number, received: number, isDoubted = false): number {
@@ -13,7 +13,7 @@ function secondsUntilDue(sent: number, received: number, isDoubted = false): num
 
 it.for<[string, number, number]>([
   ['soon where what is sent stays without answer', secondsUntilDue(5, 0), POLL_BUSY_MS / 1_000],
-  ['later where answers come', secondsUntilDue(5, 5), POLL_TALKING_MS / 1_000],
+  ['later where answers come', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
   [
     'soon where one peer was silent among others that answer',
     secondsUntilDue(5, 5, true),

@@ -3,7 +3,7 @@ import type { PathKind } from '../../../../src/core/plan/orders.ts'
 import { PUNCH_MAX_MS, PUNCH_MIN_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
   afterPunching,
-  fellSilent,
+  becameUnresponsive,
   isPunchingDue,
   isSilent,
   nextPathHealth,
@@ -71,7 +71,7 @@ describe('a relayed path', () => {
     const peer = watch('relayed')
     const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()
-      return fellSilent(before, peer.look(1_000, received)) ? all.length - i : 0
+      return becameUnresponsive(before, peer.look(1_000, received)) ? all.length - i : 0
     })
     expect(doubted.filter((at) => at > 0)).toEqual([8, 2])
   })

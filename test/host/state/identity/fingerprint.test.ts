@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { isOtherMachine, renewedHardwareIds } from '../../../../src/core/membership/hardware-ids.ts'
-import { machineFingerprint, machineSigns } from '../../../../src/host/state/identity/fingerprint.ts'
+import { machineFingerprint, machineHardwareIds } from '../../../../src/host/state/identity/fingerprint.ts'
 
 const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
 const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
@@ -90,7 +90,7 @@ describe('the signs of a machine without DMI', () => {
       put('sys/class/net/eth0/device/uevent', '')
     }
     if (parts.card !== undefined) put('sys/block/mmcblk0/device/cid', parts.card)
-    return machineSigns(root)
+    return machineHardwareIds(root)
   }
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
   const [CARD, COPY] = ['035344534c33324780', '1b534d454231515430']

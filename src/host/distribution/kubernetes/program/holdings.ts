@@ -50,7 +50,7 @@ export const HOLDING_CALL = peerCall({
   isRoutine: true,
 })
 
-export const holdingsAsker =
+export const k3sVersionQuerier =
   ({ status, ask }: ClusterCaller): AskHoldings =>
   (request, whom, stopped) => {
     const { self, nodes, cluster } = status()

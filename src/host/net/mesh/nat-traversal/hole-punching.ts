@@ -15,7 +15,7 @@
 
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import {
-  PUNCH_APART_MS,
+  PUNCH_INTERVAL_MIN_MS,
   PUNCH_LISTEN_MS,
   PUNCH_LISTENS,
   PUNCH_SETTLE_MS,
@@ -79,7 +79,7 @@ export class HolePunching {
 
   /** Starts a hole punching attempt. Only the machine with the smaller ID calls this, to avoid collisions. */
   begin(): void {
-    if (this.isUnderWay || !this.#mayBegin(PUNCH_APART_MS)) return
+    if (this.isUnderWay || !this.#mayBegin(PUNCH_INTERVAL_MIN_MS)) return
     this.#wait()
     this.#enqueue(async () => {
       await this.#wireguard.probe([], this.#tunnel.endpoint)
@@ -92,7 +92,7 @@ export class HolePunching {
     const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
     // Require only half the minimum interval, because this message may have travelled faster than the previous one.
     const isTimely =
-      turn === 1 ? this.#mayBegin(PUNCH_APART_MS / 2) : this.isUnderWay && turn > this.#lastTurn
+      turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isUnderWay && turn > this.#lastTurn
     if (!isTimely) return
     this.#lastTurn = turn
     if (message.kind === 'turn') {

@@ -23,7 +23,7 @@ export type TunnelNetwork = Pick<
 interface PeerTunnelPorts {
   readonly network: TunnelNetwork
   readonly wireguardPort: number
-  onWord(message: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
+  onControlMessage(message: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
   onChange(): void
   onUdp(isOpen: boolean): void
   /** Called when the stream could not be opened, possibly because there is no connection to the peer. */
@@ -49,7 +49,7 @@ export class PeerTunnel {
     this.#ports = ports
     this.#made = TcpTunnel.open({
       wireguardPort: ports.wireguardPort,
-      onWord: (message) => this.#handleMessage(message),
+      onControlMessage: (message) => this.#handleMessage(message),
       onLost: (wasUsed) => {
         if (!wasUsed) this.#backOff()
         ports.onChange()
@@ -151,6 +151,6 @@ export class PeerTunnel {
     this.#retryAt = 0
     if (message.kind === 'ping') this.#tunnel?.send({ kind: 'pong', token: message.token })
     else if (message.kind === 'udp') this.#tunnel?.wakeUdp()
-    else if (message.kind !== 'pong') this.#ports.onWord(message)
+    else if (message.kind !== 'pong') this.#ports.onControlMessage(message)
   }
 }

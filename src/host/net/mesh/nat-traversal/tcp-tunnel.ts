@@ -9,11 +9,11 @@ import type { Stream, StreamMessageEvent } from '@libp2p/interface'
 import {
   HELD_BYTES_MAX,
   PIECE_BYTES,
-  PIECES_APART_MS,
   QUEUE_BYTES_MAX,
   RECEIVED_BYTES,
   TUNNEL_GRACE_MS,
   TUNNEL_IDLE_MS,
+  WRITE_BATCH_MS,
 } from '../mesh-timing.ts'
 import {
   decodeTunnelMessage,
@@ -31,7 +31,7 @@ const LOOPBACK = '127.0.0.1'
 
 interface TcpTunnelPorts {
   readonly wireguardPort: number
-  onWord(message: TunnelMessage): void
+  onControlMessage(message: TunnelMessage): void
   /** Called when the current stream closes. `wasUsed` is false if nothing arrived, as when the peer refused it. */
   onLost(wasUsed: boolean): void
   onUdp(): void
@@ -183,7 +183,7 @@ export class TcpTunnel {
       this.#flush()
     }
     // Under load, delay the flush so that several datagrams share one write.
-    const delayMs = this.#flushedAt + PIECES_APART_MS - performance.now()
+    const delayMs = this.#flushedAt + WRITE_BATCH_MS - performance.now()
     if (delayMs > 0) setTimeout(flush, delayMs)
     else setImmediate(flush)
   }
@@ -213,7 +213,7 @@ export class TcpTunnel {
   #handleFrame(frame: Uint8Array): void {
     if (isTunnelMessage(frame)) {
       const message = decodeTunnelMessage(frame)
-      if (message !== null) this.#ports.onWord(message)
+      if (message !== null) this.#ports.onControlMessage(message)
       return
     }
     if (!isWireguardMessage(frame)) throw new RangeError('not a WireGuard message')

@@ -29,7 +29,7 @@ export function startAccessRevocation(
     // To the rejected side, a rejection looks like a connection that opens and closes again at once.
     const { open, close = Date.now() } = detail.timeline
     const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
-    if (isRejected) formerToken.wasTurnedAwayBy(remoteIp(detail), performance.now())
+    if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())
     else formerToken.met(remoteIp(detail))
   })
   /** Returns the IPs of established connections, omitting those so new that the peer may still reject them. */

@@ -6,7 +6,7 @@ import type { NetworkOptions } from '../network.ts'
 import { BlockedPeers } from './blocked-peers.ts'
 import { FormerTokenDetector } from './former-token.ts'
 import { Keyring } from './keyring.ts'
-import { remoteIp, type Strangers, watchStrangers } from './strangers.ts'
+import { remoteIp, type Strangers, watchHandshakes } from './strangers.ts'
 import { encryptWithToken } from './token-encryption.ts'
 
 interface Handshake {
@@ -27,7 +27,7 @@ export interface Gatekeeper {
 
 type GatekeeperOptions = Pick<
   NetworkOptions,
-  'psk' | 'former' | 'isOutdated' | 'isMember' | 'onTwin' | 'log' | 'count'
+  'psk' | 'former' | 'isOutdated' | 'isMember' | 'onCloneDetected' | 'log' | 'count'
 >
 
 export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
@@ -37,11 +37,11 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   if (options.isOutdated === true) keyring.outdate()
   const blocked = new BlockedPeers()
   const formerToken = new FormerTokenDetector()
-  const strangers = watchStrangers(options, (connection, ip, error) => {
+  const strangers = watchHandshakes(options, (connection, ip, error) => {
     if (keyring.isToItself(connection)) return
-    if (isDialSelf(error)) options.onTwin?.(ip)
+    if (isDialSelf(error)) options.onCloneDetected?.(ip)
     // Count a rejection only if we used our newest key, because old keys are expected to fail.
-    else if (keyring.isNewest(connection)) formerToken.wasTurnedAwayBy(ip, performance.now())
+    else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())
   const hasFormerToken = (peer: string, connection: Handshake): boolean =>
@@ -56,7 +56,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     protector: strangers.watch(encryptWithToken(keyring)),
     isDenied: (peer, connection) => {
       const hasFormer = hasFormerToken(peer, connection)
-      if (hasFormer) formerToken.turnedAway(remoteIp(connection), performance.now())
+      if (hasFormer) formerToken.recordRejected(remoteIp(connection), performance.now())
       if (!hasFormer && !isBlocked(peer)) return false
       strangers.denied(connection)
       return true

@@ -19,11 +19,11 @@ export class FormerTokenDetector {
   /** The machines that know this machine's token but rejected its connection, by IP address. */
   readonly #rejectedBy = new Map<string, TimesSeen>()
 
-  turnedAway(ip: string, now: number): void {
+  recordRejected(ip: string, now: number): void {
     note(this.#rejected, ip, now)
   }
 
-  wasTurnedAwayBy(ip: string, now: number): void {
+  recordRejectedBy(ip: string, now: number): void {
     note(this.#rejectedBy, ip, now)
   }
 

@@ -13,7 +13,7 @@ export interface Strangers {
 }
 
 /** Tracks handshakes. Calls `onLost` if a connection closes mid-handshake without this machine rejecting it. */
-export function watchStrangers(
+export function watchHandshakes(
   ports: Pick<NetworkCallbacks, 'log' | 'count'>,
   onLost: (connection: { readonly timeline: object }, ip: string, error: unknown) => void,
 ): Strangers {

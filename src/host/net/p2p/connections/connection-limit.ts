@@ -9,12 +9,12 @@ export interface ConnectionCounter {
 /** How many connections a node opens proactively. Connecting is most of the cost of forming a large cluster. */
 export const CONNECTIONS_KEPT = 32
 /** The connections allowed in addition to one per member. Anyone with the token can create unlimited peer IDs. */
-export const STRANGERS_MAX = 300
+export const NON_MEMBER_CONNECTIONS_MAX = 300
 const ADJUST_MS = 5_000
 
 export function limitConnections(counter: ConnectionCounter, members: () => number): () => void {
   return pollEvery(ADJUST_MS, () => {
-    const limit = STRANGERS_MAX + members()
+    const limit = NON_MEMBER_CONNECTIONS_MAX + members()
     if (limit !== counter.getMaxConnections()) counter.setMaxConnections(limit)
   })
 }

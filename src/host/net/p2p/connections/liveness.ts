@@ -22,7 +22,7 @@ const LATE_MS = 50
 const EXCUSED_MAX_MS = 750
 
 /** Returns how far to extend deadlines after this process stalled. It adds extra, as peers may share the host. */
-export const excusedMs = (lateMs: number): number =>
+export const stallGraceMs = (lateMs: number): number =>
   lateMs < LATE_MS ? 0 : lateMs + Math.min(4 * lateMs, EXCUSED_MAX_MS)
 
 interface PeerTimes {

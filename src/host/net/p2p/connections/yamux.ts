@@ -23,7 +23,7 @@ interface StreamWindow {
 const { sendWindowUpdate: update, sendResume: resume } = YamuxStream.prototype
 
 /** Creates the yamux muxer. It modifies the stream prototype, because the muxer constructs its own streams. */
-export function frugalYamux(): ReturnType<typeof yamux> {
+export function createYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
     if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)

@@ -11,7 +11,7 @@ import { type Redial, startRedial } from './redial.ts'
 const STRANGER_DIAL_MS = 10_000
 
 export interface Dialling
-  extends Pick<Network, 'dial' | 'dialStranger' | 'known'>,
+  extends Pick<Network, 'dial' | 'dialUnverified' | 'known'>,
     Pick<Redial, 'want' | 'postpone' | 'failing' | 'stop'> {
   readonly targets: PeerStore
   heard(peer: string, addresses: readonly string[]): void
@@ -54,7 +54,7 @@ export function startDialling(
       redial.learn(peer, texts)
       redial.want(peer)
     },
-    dialStranger: async (texts, ending) => {
+    dialUnverified: async (texts, ending) => {
       const multiaddrs = texts.flatMap((text) => readMultiaddr(text) ?? [])
       try {
         const signal = AbortSignal.any([ending, AbortSignal.timeout(STRANGER_DIAL_MS)])

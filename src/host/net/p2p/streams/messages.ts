@@ -10,7 +10,7 @@ import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import { limitsOfPeer, MESSAGES_PER_SECOND, type PeerLimits } from '../../../base/rate-limit.ts'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { type Connections, SUSPECT_MS } from '../connections/connections.ts'
-import { excusedMs, Liveness } from '../connections/liveness.ts'
+import { Liveness, stallGraceMs } from '../connections/liveness.ts'
 import { ConnectionProbes } from '../connections/probes.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { UnreachablePeerError } from './backpressure.ts'
@@ -195,7 +195,7 @@ export async function startMessages({
     const now = performance.now()
     const late = now - tickedAt - TICK_MS
     tickedAt = now
-    const excused = excusedMs(late)
+    const excused = stallGraceMs(late)
     liveness.excuse(excused)
     probes.excuse(excused)
     const reason = new UnreachablePeerError('the peer does not answer')

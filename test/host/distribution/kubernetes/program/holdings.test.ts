@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { StatusDocument } from '../../../../../src/core/status/status.ts'
 import {
-  holdingsAsker,
+  k3sVersionQuerier,
   NO_HOLDING,
 } from '../../../../../src/host/distribution/kubernetes/program/holdings.ts'
 import { readyStatus } from '../../../api/fixtures.ts'
@@ -30,7 +30,7 @@ const status = {
 } as StatusDocument
 
 async function ask(whom: 'servers' | 'members') {
-  const holders = await holdingsAsker({
+  const holders = await k3sVersionQuerier({
     status: () => status,
     ask: async (id) =>
       (async function* () {

@@ -16,7 +16,7 @@ const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
     await once(wireguard, 'listening')
     const tunnel = await TcpTunnel.open({
       wireguardPort: wireguard.address().port,
-      onWord: () => undefined,
+      onControlMessage: () => undefined,
       onLost: lost,
       onUdp: () => undefined,
       count: () => undefined,

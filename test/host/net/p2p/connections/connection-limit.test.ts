@@ -1,14 +1,14 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import {
   limitConnections,
-  STRANGERS_MAX,
+  NON_MEMBER_CONNECTIONS_MAX,
 } from '../../../../../src/host/net/p2p/connections/connection-limit.ts'
 
 afterEach(() => vi.useRealTimers())
 
 it('a leader accepts a connection of every member, and of a limited number of others', () => {
   vi.useFakeTimers()
-  let limit = STRANGERS_MAX
+  let limit = NON_MEMBER_CONNECTIONS_MAX
   let members = 3
   const end = limitConnections(
     { getMaxConnections: () => limit, setMaxConnections: (wanted) => (limit = wanted) },
@@ -16,9 +16,9 @@ it('a leader accepts a connection of every member, and of a limited number of ot
   )
   members = 1_000
   vi.advanceTimersByTime(10_000)
-  expect(limit).toBe(1_000 + STRANGERS_MAX)
+  expect(limit).toBe(1_000 + NON_MEMBER_CONNECTIONS_MAX)
   members = 3
   vi.advanceTimersByTime(10_000)
-  expect(limit).toBe(3 + STRANGERS_MAX)
+  expect(limit).toBe(3 + NON_MEMBER_CONNECTIONS_MAX)
   end()
 })

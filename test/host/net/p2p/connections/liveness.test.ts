@@ -3,12 +3,12 @@ import { describe, expect, it } from 'vitest'
 import {
   ANSWER_MS,
   DEAD_MS,
-  excusedMs,
   IDLE_DEAD_MS,
   IDLE_MS,
   LATER_ANSWER_MS,
   LATER_DEAD_MS,
   Liveness,
+  stallGraceMs,
 } from '../../../../../src/host/net/p2p/connections/liveness.ts'
 
 describe('liveness', () => {
@@ -112,7 +112,7 @@ describe('liveness', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     liveness.sent('b', false, 1_000)
-    liveness.excuse(excusedMs(3_600_000))
+    liveness.excuse(stallGraceMs(3_600_000))
     expect(liveness.dead(3_602_000)).toEqual([])
     expect(liveness.dead(3_602_000 + DEAD_MS)).toEqual(['b'])
   })
@@ -124,7 +124,7 @@ describe('liveness', () => {
       liveness.begin('b', 0)
       liveness.sent('b', false, 0)
       for (let looks = 1; ; looks++) {
-        liveness.excuse(excusedMs(lateMs))
+        liveness.excuse(stallGraceMs(lateMs))
         if (liveness.dead(looks * (1_000 + lateMs)).length > 0) return looks
       }
     }

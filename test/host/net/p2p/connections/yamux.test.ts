@@ -2,7 +2,7 @@ import type { Stream } from '@libp2p/interface'
 import { multiaddrConnectionPair } from '@libp2p/utils'
 import { describe, expect, it } from 'vitest'
 import { until } from '../../../../../lab/machines/until.ts'
-import { frugalYamux, widenWindow } from '../../../../../src/host/net/p2p/connections/yamux.ts'
+import { createYamux, widenWindow } from '../../../../../src/host/net/p2p/connections/yamux.ts'
 
 interface Pair {
   readonly stream: Stream
@@ -16,7 +16,7 @@ interface Pair {
 
 async function connect(): Promise<Pair> {
   const [here, there] = multiaddrConnectionPair()
-  const [near, far] = [frugalYamux()().createStreamMuxer(here), frugalYamux()().createStreamMuxer(there)]
+  const [near, far] = [createYamux()().createStreamMuxer(here), createYamux()().createStreamMuxer(there)]
   let received = 0
   let answers = 0
   let other: Stream | null = null

@@ -10,8 +10,8 @@ describe('a machine with a cloned key', () => {
   it('is told so, and the other one too', async () => {
     const privateKey = await newKey()
     const met: string[] = []
-    const original = await peers.start({ privateKey, onTwin: () => met.push('original') })
-    const copy = await peers.start({ privateKey, onTwin: () => met.push('copy') })
+    const original = await peers.start({ privateKey, onCloneDetected: () => met.push('original') })
+    const copy = await peers.start({ privateKey, onCloneDetected: () => met.push('copy') })
     expect(copy.id).toBe(original.id)
     copy.network.dial(copy.id, original.network.addresses().map(String))
     await vi.waitFor(() => expect([...new Set(met)].sort()).toEqual(['copy', 'original']), SOON)
@@ -20,7 +20,7 @@ describe('a machine with a cloned key', () => {
   it('is not the one that reaches itself by another address', async () => {
     const met: string[] = []
     const port = await freePort()
-    const alone = await peers.start({ onTwin: (ip) => met.push(ip), listen: [`0.0.0.0:${port}`] })
+    const alone = await peers.start({ onCloneDetected: (ip) => met.push(ip), listen: [`0.0.0.0:${port}`] })
     // All of 127/8 leads here, as a router's port may.
     alone.network.dial(alone.id, [`/ip4/127.0.0.2/tcp/${port}`])
     await vi.waitFor(() => expect(alone.count('network.stranger')).toBeGreaterThan(0), SOON)
