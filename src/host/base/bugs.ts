@@ -32,7 +32,7 @@ export function createBugs(log: WriteLog, withoutSecrets: (text: string) => stri
       const problem: HostProblem = {
         code: `bug.${part}`,
         severity: 'warning',
-        message: `a bug prevents muster from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
+        message: `a bug in muster prevents it from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
         hint: 'the cluster keeps running; please report this bug with the `bug.found` event from `muster logs`',
       }
       seen.set(part, { problem, lastAt: performance.now() })

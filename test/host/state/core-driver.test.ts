@@ -337,7 +337,7 @@ describe('the driver', () => {
     expect(problems.map(({ code }) => code)).toContain('state.no-fingerprint')
     expect(problems.at(-1)).toMatchObject({
       code: 'bug.status.problems.config',
-      message: expect.stringMatching(/a bug prevents muster.*planted/),
+      message: expect.stringMatching(/bug in muster.*planted/),
     })
     expect(nodes).toHaveLength(1)
     expect(seen.state).toBe('formed')

@@ -104,6 +104,6 @@ test('a system that takes nothing back without a reboot says what boots next', a
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))
-  await told({ armed: null, problem: expect.stringMatching(/boots next/) })
+  await told({ armed: null, problem: expect.stringMatching(/set to boot next/) })
   expect(machine.calls).toEqual([])
 })
