@@ -253,6 +253,11 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
 
   it('checks new settings, on itself and on an agent', async () => {
     await site.start([site.cluster.host(2)])
+    await eventually('the load balancer is ready on the agent', async () =>
+      /^svclb\S+ +2\/2 /m.test(
+        await kubectl('get pods -n kube-system --field-selector=spec.nodeName=node-2'),
+      ),
+    )
     await addArgument('--kubelet-arg=max-pods=100')
     expect(lastPasses()[1]).toMatchObject({ skipped: expect.stringMatching(/^lan [^;]+$/) })
   })
