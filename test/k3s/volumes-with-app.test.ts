@@ -7,6 +7,7 @@ import { basename, dirname } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { installMissing } from '../../lab/machines/packages.ts'
@@ -16,12 +17,14 @@ import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.t
 import { type Cluster, createCluster, startAll } from '../lab/cluster.ts'
 import { leaveOut } from '../left-out.ts'
 import { serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds, testedK3s } from './tested-program.ts'
-import { listedOn, SOON, succeeds } from './volume-checks.ts'
+import { listedOn, succeeds } from './volume-checks.ts'
+import { backsUpWithoutFailedCalls, getsFiles } from './volume-data-cases.ts'
 
+const PATIENCE_MS = 600_000
+const SOON = { timeout: 300_000, interval: 2_000 }
 const WEED = fileIn(process.env, 'WEED_BIN')
-const BUCKET = 'http://10.77.0.5:8333/backups/shop-12'
+const BUCKET = 'http://10.77.0.6:8333/backups/shop-12'
 const KEYS = 'export AWS_ACCESS_KEY_ID=shop\nexport AWS_SECRET_ACCESS_KEY=a-secret-of-the-lab\n'
 const BACKUPS = testedK3s.has.includes('night') ? 30 : 1
 const MANUAL = readFileSync(new URL('../../docs/volumes.md', import.meta.url), 'utf8')
@@ -77,6 +80,10 @@ const SHOP = [
     volumeClaimTemplates: [{ metadata: { name: 'data', annotations }, spec: CLAIM }],
   }),
 ]
+const NOTES = workload('StatefulSet', 'notes', 'date >> starts; exec sleep 1d', [], {
+  volumeClaimTemplates: [{ metadata: { name: 'data' }, spec: CLAIM }],
+})
+const NOTES_CLAIM = 'default/data-notes-0'
 const TILL = { claim: 'default/till', pod: 'deploy/till', rows: SQLITE_CHECK, check: SQLITE_CHECK }
 const BOOKS = {
   claim: 'default/data-books-0',
@@ -97,6 +104,7 @@ function story(): void {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
+  let provider: LabHost
 
   async function form(hosts: readonly LabHost[]): Promise<void> {
     await startAll(hosts.filter(({ running }) => !running))
@@ -109,7 +117,7 @@ function story(): void {
     succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: PATIENCE_MS }))
   async function tries(line: string) {
     const done = await server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
-    process.stderr.write(`$ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
+    process.stderr.write(`${new Date().toISOString()} $ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
     return done
   }
   const muster = (line: string) => succeeds(tries(line))
@@ -131,16 +139,16 @@ function story(): void {
     await installMissing('databases', console.log)
     cluster = await createCluster({
       name: 'k3s-volume-apps',
-      hosts: 4,
+      hosts: 5,
       expect: 2,
       distribution: 'k3s',
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
-      more: { backups: { s3: BUCKET, s3_credentials_file: `${SHARED_PATH}/keys` } },
-      settings: { bin: testedK3s.binary, args: [...WITH_ADD_ONS, '--disable=traefik,servicelb,coredns'] },
+      more: { promote: 'any', backups: { s3: BUCKET, s3_credentials_file: `${SHARED_PATH}/keys` } },
+      settings: { bin: testedK3s.binary, args: [...WITH_ADD_ONS, '--disable=traefik,servicelb'] },
     })
     cluster.lab.share('keys', KEYS)
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
-    const provider = await cluster.lab.addHost()
+    provider = await cluster.lab.addHost()
     const flags = `-dir=${DISK_PATH} -ip=${provider.address} -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=64`
     provider.spawn(['sh', '-c', `${KEYS}exec ${WEED} server -s3 ${flags} >${DISK_PATH}/weed.log 2>&1`])
     await form(cluster.lab.hosts.slice(0, 2))
@@ -172,7 +180,7 @@ function story(): void {
         expect(await muster(`volume save ${app.claim}`)).toContain('consistent, paused for')
         const script = `${KEYS}export RESTIC_CACHE_DIR=/run/restic; key=${key} claim=${app.claim}
           cd /run; rm -rf restored; { ${plainly} } >&2; chmod 755 restored; cd restored/*; ${app.check}`
-        expect(soundRows(await sh(cluster.host(5), script))).toBeGreaterThanOrEqual(before)
+        expect(soundRows(await sh(provider, script))).toBeGreaterThanOrEqual(before)
       }
   })
 
@@ -194,6 +202,7 @@ function story(): void {
 
   it('lose nothing when they move', async () => {
     const sale = await lastSale()
+    if ((await listedOn(server, TILL.claim)).machine === agent.name) await muster('volume move till --yes')
     await muster(`${written('volume move').replace('rack-2', agent.name)} --yes`)
     await sale.untilBack()
     expect(await kubectl('get', 'pods', '-l', 'app=till', '-o', 'wide')).toContain(agent.name)
@@ -239,20 +248,99 @@ function story(): void {
     await expect.poll(() => inPod(TILL, 'tail -n 1 dump.sql'), SOON).toBe('COMMIT;')
   })
 
-  it('are back after a fire, from the token and the bucket, on machines with other names', async () => {
+  it('are backed up with 2 GB while no call by name fails, and one file can be fetched', async () => {
+    const site = { lab: cluster.lab, server, hosts: [server, agent], kubectl, muster, sh }
+    await backsUpWithoutFailedCalls(site)
+    await getsFiles(site)
+  })
+
+  it('are restored while a save hangs on the bucket', async () => {
+    const saving = tries(`volume save ${BOOKS.claim}`)
+    await sh(
+      server,
+      `until pgrep --ns $$ --nslist net -ax restic | grep -q ' copy .*books'; do sleep 0.1; done`,
+    )
+    await sh(
+      provider,
+      `nft 'add table ip cut; add chain ip cut input { type filter hook input priority 0; }; add rule ip cut input tcp dport 8333 drop'`,
+    )
+    await muster(`volume restore ${BOOKS.claim} --yes`)
+    expect((await saving).stderr).toContain('cancelled by a restore')
     await untilAnswers(BOOKS)
-    await muster('snapshot save last')
+  })
+
+  it('are not reported as off site if they were created while the bucket is unreachable', async () => {
+    await muster(`app apply ${cluster.lab.share('notes.yaml', stringify(NOTES))} --yes`)
+    await expect
+      .poll(() => listedOn(server, NOTES_CLAIM), SOON)
+      .toMatchObject({ places: [server.name], offSite: null })
+    expect(await muster('volume list')).toMatch(/data-notes-0 .* no$/m)
+  })
+
+  it('are down for less than 30 s when they move with 2 GB', async () => {
+    const sqlite = async (query: string) =>
+      Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
+    const photos = () => inPod(TILL, 'cat photos/* | cksum')
+    const [before, first] = [await photos(), await sqlite('select max(id) from sales')]
+    await muster(`volume move till --to ${server.name} --yes`)
+    const movedAt = Date.now()
+    // `at` is the Julian day in milliseconds.
+    await expect
+      .poll(() => sqlite('select max(at) - 210866760000000 from sales'), SOON)
+      .toBeGreaterThan(movedAt)
+    const downMs = await sqlite(
+      `select max(gap) from (select at - lag(at) over (order by id) as gap from sales where id >= ${first})`,
+    )
+    process.stderr.write(`longest time between two writes during the move: ${downMs} ms\n`)
+    expect(await photos()).toBe(before)
+    await untilAnswers(TILL)
+    await inPod(TILL, 'rm -r photos')
+    expect(downMs).toBeLessThan(30_000)
+  })
+
+  it('cause an alert while the bucket is unreachable, and are copied with their apps once it is back', async () => {
+    const events = () => askText(server.place.socket(), '/v1/notices')
+    await expect.poll(events, SOON).toContain('lacks the newest backup of')
+    await sh(provider, 'nft delete table ip cut')
+    await muster('volume save till --accept-size')
+    await expect
+      .poll(() => listedOn(server, NOTES_CLAIM), SOON)
+      .toMatchObject({ offSite: { place: 's3://backups/shop-12' }, problems: [] })
+    await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +3 of 3/)
+  })
+
+  it('are back after the loss of all machines, from the token and the bucket, on machines with other names', async () => {
+    await untilAnswers(BOOKS)
+    const [automatic = ''] = /new-volume-or-app-[\d-]+/.exec(await muster('snapshot list')) ?? []
+    const firstStart = () => kubectl('exec', 'notes-0', '--', 'head', '-n1', 'starts')
+    const notes = await firstStart()
     const sale = await lastSale()
     await inPod(BOOKS, 'echo before > fire')
     for (const { claim } of APPS) await muster(`volume save ${claim}`)
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
     await form(cluster.lab.hosts.slice(2, 4))
-    await muster(`${written('snapshot restore').replace('NAME', 'last')} --yes`)
+    await muster(`${written('snapshot restore').replace('NAME', automatic)} --yes`)
     await muster('status --wait ready --timeout 15m')
     await sale.untilBack()
     for (const app of APPS) await untilAnswers(app)
     expect(await inPod(BOOKS, 'cat fire')).toBe('before')
+    await expect.poll(firstStart, SOON).toBe(notes)
     expect(await muster('status')).toContain('volumes saved')
     await muster('config set volume_backups 15m --yes')
+  })
+
+  it('are saved to another server if their backup server is full', async () => {
+    const hosts = [server, agent, cluster.host(5)]
+    await cluster.host(5).startDaemon()
+    await expect.poll(() => serversOf(cluster, hosts), SOON).toHaveLength(3)
+    await muster('volume save till')
+    const { machine, otherServer } = await listedOn(server, TILL.claim)
+    const full =
+      hosts.find(({ name }) => name === otherServer) ?? expect.fail('no other server has the backup')
+    await sh(full, `cd ${DISK_PATH}; fallocate -l $(($(stat -fc '(%a - %b * 12 / 100) * %S' .))) filler`)
+    await muster('volume save till')
+    expect((await listedOn(server, TILL.claim)).otherServer).toBe(
+      hosts.find(({ name }) => name !== machine && name !== otherServer)?.name,
+    )
   })
 }

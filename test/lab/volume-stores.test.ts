@@ -1,4 +1,5 @@
 /** Tests how a backup server creates repositories, with the real restic. */
+import { hash } from 'node:crypto'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { PACE } from '../../lab/volumes/rig.ts'
@@ -6,10 +7,11 @@ import { randomFrom } from '../../sim/random.ts'
 import { SimulatedServer } from '../../sim/volumes/server.ts'
 import { Host, World } from '../../sim/volumes/world.ts'
 import { ownRepository } from '../../src/features/volumes/backup-server/repositories.ts'
-import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
+import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/volumes/restic.ts'
 import { sizeOf } from '../../src/features/volumes/tools.ts'
 import { temporary } from '../features/backups/fixtures.ts'
+import { bucketAt } from '../features/backups/served-bucket.ts'
 
 it('a second backup server does not upload the volume again', async () => {
   const [volume, usb] = [temporary(), temporary()]
@@ -38,4 +40,25 @@ it('a second backup server does not upload the volume again', async () => {
     { serial: 2_000 },
   ])
   expect(await sizeOf(usb, 'apparent', PACE)).toBeLessThan(14e6)
+})
+
+it('the key of an interrupted `restic init` is deleted from the bucket, but not that of a repository with data', async () => {
+  const { bucket, keys, port } = await bucketAt()
+  const address = `http://127.0.0.1:${port}/backups`
+  const store = bucketStore({
+    address,
+    region: 'us-east-1',
+    credentialsFile: keys,
+    origin: { caFile: null, env: {} },
+    ...PACE,
+  })
+  const prefix = `volumes/${hash('sha256', 'key').slice(0, 8)}/shop`
+  const kept = [`${prefix}/used/keys/1`, `${prefix}/used/index/1`]
+  for (const key of [`${prefix}/new/keys/1`, ...kept])
+    bucket.objects.set(key, { bytes: Buffer.alloc(1), at: new Date() })
+  // restic cannot use the fake bucket, so the signal keeps `restic init` from starting.
+  const pace = { ...PACE, signal: AbortSignal.abort(new Error('init')) }
+  for (const claim of ['shop/new', 'shop/used'])
+    await expect(store.findOrCreate('key', claim, pace)).rejects.toThrow('init')
+  expect([...bucket.objects.keys()]).toEqual(kept)
 })
