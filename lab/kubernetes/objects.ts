@@ -192,10 +192,10 @@ export class Objects {
     })
   }
 
-  /** A node with finalizers is only marked, and deleted with the last of them. */
-  async markForDeletion(node: string): Promise<Kube> {
+  /** An object with finalizers is only marked, and deleted with the last of them. */
+  async markForDeletion(name: string, kind = NODES, namespace = ''): Promise<Kube> {
     const deletionTimestamp = new Date().toISOString()
-    return this.change(NODES, '', node, (old) => ({
+    return this.change(kind, namespace, name, (old) => ({
       ...old,
       metadata: { deletionTimestamp, ...old.metadata },
     }))

@@ -113,21 +113,16 @@ export async function placeOrder(
         `another job on ${claim} finished while this command was being prepared`,
         'try again',
       )
-    return record.order ? { order, outcome: cancelled(record.order.id, `a ${kind} of ${claim}`) } : { order }
+    if (record.order === null) return { order }
+    const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
+    return { order, outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' } }
   })
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
   wakeServers(server)
   return planned
 }
 
-const cancelled = (id: string, by: string) => ({
-  id,
-  ok: false,
-  message: `the job was cancelled by ${by}`,
-  hint: 'see `muster volume list`',
-})
-
-/** Revokes the lease of the volume's order, which any server then undoes. A new outcome aborts a scheduled backup. */
+/** Revokes the lease of the volume's order, which any server then undoes. Without an order, aborts any scheduled backup. */
 async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
   const planned = {
     id: randomUUID(),
@@ -139,7 +134,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
   }
   if (dryRun) return planned
   const record = await changeRecord(server, volume, ({ order }) => {
-    if (order === null) return { outcome: cancelled(planned.id, 'an operator'), triedAt: server.clock.now() }
+    if (order === null) return { cancellation: planned.id, triedAt: server.clock.now() }
     if (order.step !== 'swap' && order.step !== 'bind')
       return { order: { ...order, by: '', isCancelled: true } }
     throw new VolumeError(

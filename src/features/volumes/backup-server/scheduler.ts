@@ -1,6 +1,7 @@
 /** Starts and aborts the volume jobs of one server. */
+
 import { type Job, nextJob } from '../core/jobs.ts'
-import { awaitsRecovery, type LocalVolume } from '../core/record.ts'
+import { awaitsRecovery, epochOf, type LocalVolume } from '../core/record.ts'
 import { errorOf } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { dropRecord } from '../kubernetes/records.ts'
@@ -63,9 +64,8 @@ export class Scheduler {
     const orders = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
-      const isSuperseded =
-        volume.record?.order || volume.record?.outcome?.id !== running?.volume.record?.outcome?.id
-      if (isSuperseded && (running?.job === 'back up' || running?.job === 'copy'))
+      const isScheduled = running?.job === 'back up' || running?.job === 'copy'
+      if (isScheduled && epochOf(volume.record) !== epochOf(running.volume.record))
         running.ending.abort(new Error('an order takes precedence'))
       if (running !== undefined) continue
       const job = nextJob(volume, view, {

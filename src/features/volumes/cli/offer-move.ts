@@ -18,7 +18,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
     !(await client.status()).nodes.some(({ name, alive }) => alive && name !== machine)
   )
     return
-  const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is down meanwhile. [y/N]`
+  const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
   if (!isYes(await askFirst(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))

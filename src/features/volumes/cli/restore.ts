@@ -53,7 +53,9 @@ export function addVolumeRestore(volume: Command, context: Context): void {
 export function addVolumeMove(volume: Command, context: Context): void {
   subcommand(volume, 'move')
     .summary('move a volume and its app to another machine')
-    .description('Stops the app, moves its volume with all data, and starts the app there.')
+    .description(
+      'Copies a volume while its app runs, stops the app for the last changes, and starts it on the target.',
+    )
     .option('--to <node>', 'the machine (default: one that has few volumes)')
     .addHelpText('after', `${HELP}\n  muster volume move default/till --to rack-2`)
     .action((word: string, options: Options) => transfer('move', word, options, context))
@@ -99,7 +101,9 @@ const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
 function planLines(claim: string, { from, to, backup, pods, warnings }: Planned, now: Date): string[] {
   const what =
     backup === null
-      ? [`${claim} moves from ${from} to ${to}. Its app is down while the data is copied.`]
+      ? [
+          `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied, or without rsync for the whole copy.`,
+        ]
       : [
           `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,
           ...CAVEATS[backup.kind],

@@ -88,6 +88,8 @@ export const recordSchema = z.object({
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
+  /** A new value aborts the scheduled backup that is running. */
+  cancellation: z.string().optional(),
   /** The result of the last order. */
   outcome: outcomeSchema.nullable().default(null),
 })
@@ -145,3 +147,7 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
 /** Returns the places that have the newest backup. */
 export const placesOf = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
+
+/** Changes with every order, takeover and cancellation, each of which supersedes the jobs that started earlier. */
+export const epochOf = (record: VolumeRecord | null): string =>
+  record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`

@@ -1,4 +1,5 @@
 /** Stores each volume's record in a ConfigMap, and the cluster's key in a Secret, both in kube-system. */
+
 import { createHash, randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -15,7 +16,13 @@ import {
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
-import { type ClusterView, type LocalVolume, recordSchema, type VolumeRecord } from '../core/record.ts'
+import {
+  type ClusterView,
+  epochOf,
+  type LocalVolume,
+  recordSchema,
+  type VolumeRecord,
+} from '../core/record.ts'
 
 export const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
 const LABEL = 'muster.dev/volume'
@@ -70,9 +77,9 @@ export async function changeRecord(
   }
 }
 
-/** Identifies the job that may write to a record. Every order, takeover and completed backup changes it. */
+/** A scheduled backup is also superseded by another backup that finishes first. */
 const fenceOf = (record: VolumeRecord | null): string =>
-  record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.backup?.at}`
+  `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
 /** Like `changeRecord`, but throws if another job has superseded the one that read `volume` (rule 21). */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
