@@ -5,7 +5,7 @@ import { volumeMutants } from '../mutants/volumes.ts'
 for (const { name, rule, faults } of volumeMutants.filter(({ name }) =>
   name.includes(process.argv[2] ?? ''),
 )) {
-  const args = ['--import=../mutants/hook.ts', 'run.ts', '--seeds=60', `--faults=${faults}`]
+  const args = ['--import=../mutants/hook.ts', 'run.ts', '--seeds=300', `--faults=${faults}`]
   const env = { ...process.env, MUSTER_MUTANT: name }
   const { stdout, stderr } = spawnSync(process.execPath, args, {
     cwd: import.meta.dirname,
