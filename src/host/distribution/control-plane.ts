@@ -16,7 +16,10 @@ export interface LocalControlPlane {
 
 export const runsControlPlane = (own: LocalControlPlane): boolean => serving(own) !== null
 
-/** Whether this machine is a healthy Kubernetes server and muster's leader. Two servers may briefly both qualify. */
+/**
+ * Whether this machine is both a healthy Kubernetes server and muster's leader. During a change of leader, this can
+ * briefly be true on two servers.
+ */
 export function leadsControlPlane(own: LocalControlPlane): boolean {
   const seen = serving(own)
   return seen !== null && seen.cluster.leader === seen.self.id
@@ -27,7 +30,7 @@ function serving({ distribution: planned, status }: LocalControlPlane): StatusDo
   if (!isKubernetes(planned()?.kind ?? 'none')) return null
   const seen = status()
   const { self, distribution, problems } = seen
-  // A datastore that has exceeded its quota still serves reads.
+  // A datastore that has exceeded its quota is unhealthy, but counts as serving because reads still work.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }

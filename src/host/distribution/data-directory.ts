@@ -90,7 +90,10 @@ export async function restoreCopy(directory: string, name: string): Promise<void
 export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
   `before-${epoch}-${genesis.slice(0, 12)}`
 
-/** Rolls back interrupted restores. A completed restore has updated the marker's epoch, and is not rolled back. */
+/**
+ * Rolls back interrupted datastore restores by putting back the safety copy of the directory. A restore counts as
+ * complete, and is kept, once its epoch has been written to the marker file (`found`).
+ */
 export async function undoRestore(directory: string, found: Marker | null, wanted: Marker): Promise<void> {
   const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis
   if (isOther) return

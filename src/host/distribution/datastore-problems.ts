@@ -91,7 +91,10 @@ export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPe
     `muster does not join or change this datastore; if the other servers have the correct data, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
-/** The hint disables Debian's etcd service, which would otherwise occupy etcd's ports. */
+/**
+ * Reports that etcd is not installed. The suggested command also disables Debian's own etcd service, which would
+ * otherwise occupy the ports that muster's etcd needs.
+ */
 export const noEtcd = (binary: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
@@ -180,7 +183,10 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
       : MAKE_ROOM,
 })
 
-/** Reports failed writes. After an I/O error, the kernel keeps a file system read-only until a reboot checks it. */
+/**
+ * Reports that the datastore's disk rejects writes. The hint suggests a reboot, because after an I/O error the kernel
+ * keeps the file system read-only until the file system is checked at boot.
+ */
 export const unwritable = (output: string): DatastoreError =>
   failure(
     'datastore.directory-unusable',

@@ -28,7 +28,7 @@ import { KUBERNETES_POLL_FAST_MS, POLL_FAST_MS } from './timing.ts'
 /** Reconciles the local k3s, k0s or etcd with the latest order (the desired state) in the background. */
 export interface Distribution {
   apply(order: DistributionOrder): void
-  /** Returns the distribution's observed state. Before the first poll, it reflects only the data on disk. */
+  /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
   facts(): DistributionFacts
   /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
   kubeconfig(address: string): Promise<string>
@@ -45,7 +45,7 @@ export interface Distribution {
 }
 
 export interface DistributionOptions {
-  /** The distribution whose data is looked for on disk until the first order arrives. */
+  /** The distribution (k3s, k0s or etcd) whose data muster looks for on disk until the plan names a distribution. */
   readonly expected?: DistributionKind
   /** The state directory for standalone etcd. */
   readonly directory: string
@@ -57,14 +57,14 @@ export interface DistributionOptions {
   /** etcd's client port, which must be the same on every member. */
   readonly clientPort?: number
   readonly peerPort?: number
-  /** Options for k3s and k0s. If they are absent, orders to run k3s or k0s are ignored. */
+  /** Options for k3s and k0s. Without these options, requests to run k3s or k0s are ignored. */
   readonly kubernetes?: Omit<KubernetesOptions, 'log' | 'count'> & {
-    /** The daemon's API socket. If it is absent, certificates are not renewed automatically. */
+    /** The path of the daemon's API socket, which the automatic renewal of certificates requires. */
     readonly socketPath?: string
     /** muster's state directories for each distribution: /var/lib/muster/k3s and /var/lib/muster/k0s. */
     readonly directories: Readonly<Record<KubernetesKind, string>>
     readonly dataDirectory: string | null
-    /** Where the binary is installed. Null means the state directory, which is always writable. */
+    /** The directory in which k3s or k0s is installed. Null selects muster's state directory, which is writable. */
     readonly binDirectory: string | null
     /** The URL of k3s' external datastore. It may contain a password. */
     readonly externalDatastore: string | null
@@ -90,7 +90,7 @@ class SwitchingDistribution implements Distribution {
   #order: DistributionOrder | null = null
   #change: Promise<void> | null = null
   #isStopped = false
-  /** The files that a previous k3s or k0s left in the shared content store. */
+  /** Deletes the downloaded k3s or k0s files once the cluster no longer runs Kubernetes. */
   readonly #left: SharedFiles
   readonly #stopping = new AbortController()
 
@@ -131,7 +131,10 @@ class SwitchingDistribution implements Distribution {
     this.#reconciler.apply(order)
   }
 
-  /** Whether no Kubernetes files are needed. `none` alone is no proof: it is also ordered until settings are known. */
+  /**
+   * Whether the downloaded Kubernetes files can be deleted. The kind `none` is not sufficient by itself, because the
+   * kind is also `none` while the cluster's settings are still unknown.
+   */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
   }

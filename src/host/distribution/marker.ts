@@ -11,7 +11,10 @@ export interface Marker {
   readonly epoch: number
 }
 
-/** The state of the data on disk. Unreadable data counts as present, as a second bootstrap is irreversible (rule 4). */
+/**
+ * The state of the datastore's data on disk. Unreadable data counts as present, because treating it as absent could
+ * bootstrap a second cluster (rule 4).
+ */
 export interface DataState {
   /** Whether etcd has started here before. It then resumes as the same member, regardless of its bootstrap flags. */
   readonly hasLog: boolean
@@ -35,7 +38,10 @@ export function readMarker(path: string): Marker | null {
   return marker && { genesis: digest(marker.genesis), epoch: marker.epoch }
 }
 
-/** Whether a reset may continue from this data: it is from the same cluster, and from an earlier epoch since `made`. */
+/**
+ * Whether a datastore reset may reuse the data on disk (`found`). The data must belong to the same cluster, and its
+ * epoch must be below the wanted epoch but not below `made`, in which the datastore was created.
+ */
 export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
   found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch
 

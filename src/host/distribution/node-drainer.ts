@@ -23,10 +23,10 @@ export class DrainError extends Error {
   }
 }
 
-/** A drain that timed out with pods remaining. Other drain errors, such as a disk lockout, always block a reboot. */
+/** A drain that timed out with pods remaining. This is the only drain error that a caller may ignore to reboot. */
 export class PodsRemainError extends DrainError {}
 
-/** Returns a no-op drainer for machines without pods. The plan has already checked that etcd keeps its quorum. */
+/** Returns a drainer that does nothing, for machines that run no pods. */
 export function noDrainer(why: string, log: WriteLog): NodeDrainer {
   return {
     drain: async () => {

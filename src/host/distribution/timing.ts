@@ -7,11 +7,14 @@ export const FAST_PHASE_MS = 60_000
 export const POLL_UNHEALTHY_MS = 1_000
 /** The poll interval of a healthy node. Each poll takes about 10 ms of CPU time. */
 export const POLL_HEALTHY_MS = 5_000
-/** The poll interval for the exit of an adopted process, which sends no SIGCHLD. Each poll takes 50 µs. */
+/**
+ * How often to check whether a process started by a previous daemon has exited. Polling (50 µs each time) is needed
+ * because this daemon is not the parent and gets no SIGCHLD.
+ */
 export const PRESENCE_MS = 1_000
 /** The retry interval while a problem needs an operator to fix it. */
 export const POLL_BLOCKED_MS = 3_000
-/** The poll interval while nothing should run. A new order wakes the loop immediately. */
+/** The poll interval while no distribution should run. A change of the desired state wakes the loop immediately. */
 export const POLL_IDLE_MS = 60_000
 
 /** The bounds of the restart backoff, which doubles with each consecutive exit. */
@@ -24,12 +27,18 @@ export const STABLE_MS = 60_000
  * bootstrap that always fails makes eight attempts on the first day, and ten in a month.
  */
 export const bootstrapBackoffMs = (times: number): number => 10_000 * 4 ** times
-/** How many consecutive exits are reported as a problem. One is normal: a join may race with a membership change. */
+/**
+ * The number of consecutive exits after which a problem is reported. A single exit is normal, because a join can fail
+ * while another etcd membership change is in progress.
+ */
 export const FAILURES_SHOWN = 2
 
 /** The timeout of a request to etcd or the API server. For comparison, etcd's own health check allows 1 s. */
 export const REQUEST_MS = 2_500
-/** The status timeouts while the local etcd does not serve clients yet. They are short, so as not to delay a join. */
+/**
+ * The timeouts of status requests to the local and the other etcd members while the local etcd is starting. They are
+ * short, so that a hanging request does not delay the join.
+ */
 export const OWN_ANSWER_MS = 300
 export const OTHERS_ANSWER_MS = 1_000
 /** The timeout of an etcd membership change, which a quorum must write to disk. */
@@ -62,7 +71,10 @@ export const LOG_SCAN_INTERVAL_MS = 5_000
 export const KUBERNETES_END_GRACE_MS = 30_000
 /** How long a node keeps its chosen server before it probes the servers again. */
 export const TARGET_MS = 30_000
-/** How long a previously ready node gets to switch servers by itself, which fails only if all servers were replaced. */
+/**
+ * How long a node may be unready before muster restarts it with another server's address. A node that has joined
+ * normally switches servers by itself, unless all the servers that it knew were replaced.
+ */
 export const OWN_FAILOVER_MS = 60_000
 /** How long k3s gets to remove a deleted Node's etcd member, normally a matter of moments, before muster removes it. */
 export const MEMBER_REMOVAL_MS = 30_000
@@ -73,9 +85,12 @@ export const RESET_MS = 10 * 60_000
 /** The timeout of saving or restoring a snapshot, long enough for a large datastore on a slow disk. */
 export const SNAPSHOT_MS = 300_000
 /**
- * The delay before a learner that never started is removed. A joining k0s may first spend a minute generating keys. A
- * longer delay would block all joins, including the node's own retries, which k0s continues for four minutes.
+ * The delay before an etcd learner that never started is removed. It must exceed the minute that a joining k0s may
+ * spend generating keys. It must stay below the four minutes for which k0s retries, as the learner blocks all joins.
  */
 export const UNSTARTED_MS = 90_000
-/** The delay before k3s is extracted in advance, so that the first server can go first if machines share CPUs. */
+/**
+ * How long a machine that is waiting to join delays extracting k3s. If the machines share CPUs, as virtual machines do,
+ * the delay lets the first server start sooner.
+ */
 export const UNPACK_AFTER_MS = 5_000

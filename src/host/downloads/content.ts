@@ -54,7 +54,8 @@ export interface Content {
   /** Verifies a local file and shares it with peers. @throws ContentError on an I/O error or a checksum mismatch */
   offer(sha256: string, path: string): Promise<void>
   /**
-   * Stores a stream and shares it with peers while {@link keep} retains it. Reads nothing if it is already stored.
+   * Stores a file from a stream, and shares it with peers for as long as it is listed in {@link keep}. The stream is
+   * not read if the file is already stored.
    * @returns the actual checksum. On a mismatch, nothing was stored.
    */
   take(
@@ -66,8 +67,9 @@ export interface Content {
   /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Sets the files that one owner needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are deleted,
-   * except those that are being downloaded or that this process adopted.
+   * Sets the files that one component (`owner`) needs. Once all {@link ARTEFACT_OWNERS} have called this, the files
+   * that none of them needs are deleted, except running downloads and files that this daemon added with an `adopt…`
+   * method.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]

@@ -14,7 +14,7 @@ export interface ContentNetwork {
   readonly streams: Streams
   /** Lists the other admitted, unrevoked members. Files are exchanged only with these members. */
   members(): readonly ContentMember[]
-  /** Must be fast, because membership is checked again for every chunk sent to a peer. */
+  /** Whether the peer is a cluster member. This must be fast, because it is called for every chunk sent. */
   isMember(peer: NodeId): boolean
   mayHaveManifests(peer: NodeId): boolean
 }

@@ -30,7 +30,7 @@ const POLL_MS = 2_000
 const DISK_RETRY_MS = 5_000
 /** How long to wait before reporting that no peer has the file. Peers need time to connect. */
 const NO_SOURCE_MS = 10_000
-/** How long to wait for an idle source before sharing a source that already serves other machines. */
+/** How long to wait for an idle peer before downloading from a peer that is already serving other machines. */
 const IDLE_SOURCE_WAIT_MS = 15_000
 const MEASURE_MS = 10_000
 /** A peer that sends fewer bytes than this in one measurement interval counts as stalled. */
@@ -240,7 +240,7 @@ export class Download {
     const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
     if (gives) return pieces
-    // The peer is busy serving another machine, which will soon have data to share too.
+    // The peer declined because it is serving another machine. Wait briefly, as that machine will soon be a source too.
     await sleep(TICK_MS, undefined, { signal })
     return null
   }
@@ -271,7 +271,7 @@ export class Download {
       try {
         if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
-          // Check free space against the configured size or the origin's size. A peer could claim any size.
+          // Check free space against the configured size or the size from the origin URL, because a peer could lie.
           const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
           await this.#needSpace(Math.max(0, end - part.bytes))
         }
@@ -367,7 +367,10 @@ export class Download {
     this.#idleSince = clock()
   }
 
-  /** Penalises the origin or the peers that supplied a corrupt file. Bad data resumed from disk penalises neither. */
+  /**
+   * Blames the sources of a file with a wrong checksum: backs off from the origin URL, or bans the peers. No source is
+   * blamed for data that an earlier download left on disk.
+   */
   async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
     const peers = senders.filter((each): each is NodeId => each !== 'origin' && each !== 'an earlier run')
@@ -375,7 +378,8 @@ export class Download {
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
-    // Any of these peers may have sent the bad data. Random ban lengths make the next try use a different set.
+    // Any of these peers may have sent the bad data. Ban each for a random time, so that the next attempt uses only
+    // some.
     const share = (): number => (peers.length === 1 ? 1 : Math.random())
     for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
   }

@@ -83,7 +83,9 @@ export class FlowWindow {
   #size = WINDOW_BEGIN
   #allowed = WINDOW_BEGIN
   #got = 0
-  /** The window update whose first byte has not arrived yet. It is used to measure throughput. */
+  /**
+   * The flow control credit that was granted but whose first byte has not arrived. The wait measures the throughput.
+   */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {

@@ -7,7 +7,7 @@ import { OriginError, type OriginOptions, openOrigin, originContentError } from 
 /** The number of consecutive failures after which this machine stops, so that another machine can try. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
-/** The longest Retry-After to wait for here. During a longer wait, peers would consider the download stalled. */
+/** The longest Retry-After delay that a download waits for, because after that its peers would consider it stalled. */
 const RETRY_AFTER_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(

@@ -1,6 +1,6 @@
 /**
- * Tracks the failures of an origin URL and computes the retry backoff. A peer's report of a wrong file also counts as a
- * failure, but only once, after which this machine checks the origin itself.
+ * Tracks the failures of an origin URL and computes the retry backoff. A peer's report that the URL serves a wrong file
+ * also counts as a failure. Each peer counts only once, so that this machine eventually tries the URL itself.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Millis, millis, type NodeId } from '../../core/base/ids.ts'
@@ -29,7 +29,7 @@ export class OriginRecord {
   #failures = 0
   #until: Millis = millis(0)
   #wrong: string | null = null
-  /** The peers whose reports were already counted since this machine last tried the origin. */
+  /** The peers whose report of a wrong file has been counted since this machine last tried the origin URL. */
   readonly #counted = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
@@ -72,7 +72,10 @@ export class OriginRecord {
     return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), first.found)
   }
 
-  /** Returns whether a peer got this wrong checksum from the origin, which clears the peers that forwarded it. */
+  /**
+   * Returns whether a peer reports that the origin URL served the wrong checksum `found`. If so, the peers that
+   * forwarded the file are not to blame.
+   */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
     for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {
       if (this.#reports().some((report) => report.found === found)) return true

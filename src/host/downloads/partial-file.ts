@@ -7,7 +7,7 @@ import { pipeline } from 'node:stream/promises'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import type { ServedFile } from './serve-files.ts'
 
-/** The number of bytes written between syncs. Larger syncs would delay the datastore's writes. */
+/** The number of bytes written between fsync calls. Flushing more at once would delay etcd's writes to the disk. */
 const UNSYNCED_BYTES = 4 * 1024 ** 2
 /** Stored files are executable, because some artefacts are programs. */
 export const MODE = 0o755

@@ -22,7 +22,7 @@ import { type ServedFile, wholeFile } from './serve-files.ts'
 
 /** The disk space that downloads must leave free for muster's state and the datastore. */
 export const SPACE_RESERVE = 256 * 1024 ** 2
-/** The number of bytes copied between syncs. A single sync at the end could take a minute. */
+/** The number of bytes copied between fsync calls, because a single fsync at the end could take a minute. */
 const UNSYNCED_MAX = 64 * 1024 ** 2
 const READ_BYTES = 1024 ** 2
 const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
@@ -45,7 +45,8 @@ export class ContentStore {
   static async open(directory: string): Promise<ContentStore> {
     await makeDirectoryDurably(directory)
     const names = await readdir(directory)
-    // Delete journals last. After a crash, a sparse partial download without its journal would look contiguous.
+    // An old release left sparse partial downloads, each with a `.journal` file that lists its holes. Delete the
+    // journals last, because after a crash a download without its journal would seem to have no holes.
     const journals = names.filter((name) => JOURNAL.test(name))
     const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
@@ -230,7 +231,7 @@ export class ContentStore {
   }
 }
 
-/** Truncates partial downloads after a reboot. Unsynced data survives a daemon restart, but not a power cut. */
+/** Truncates the partial downloads to their flushed size after a reboot, because a power cut may corrupt the rest. */
 async function truncateAfterReboot(directory: string): Promise<void> {
   const note = join(directory, 'boot')
   const now = bootId() ?? ''

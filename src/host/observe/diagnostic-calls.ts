@@ -21,7 +21,7 @@ export const LOGS_CALL = peerCall({
   }),
 })
 
-/** The time for all servers together. The CLI waits ten seconds for the daemon. */
+/** The total timeout for asking the servers for the volume list. It must be below the CLI's timeout of ten seconds. */
 const VOLUMES_MS = 8_000
 export const VOLUMES_CALL = peerCall<object, Volume>({
   about: 'volumes',

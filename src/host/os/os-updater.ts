@@ -1,4 +1,4 @@
-/** Performs the OS upgrade steps that the core requests for this machine, and prepares images for rollouts. */
+/** Performs this machine's steps of an OS upgrade, and prepares OS images for rollouts. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
@@ -75,7 +75,7 @@ export interface OsUpdater {
   stop(): Promise<void>
 }
 
-/** The OSTree-based slot kinds, for which a branch name can be pinned to a commit. */
+/** The OSTree-based update mechanisms, for which a branch name can be pinned to a commit. */
 const BY_COMMIT: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
@@ -93,7 +93,8 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     })
   }
   const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => keep('images', sha256s))
-  // A failure to open the upload store is retried later. A full disk must not block a trial boot's health checks.
+  // Opens the directory for uploaded images. A failure, such as a full disk, is retried later instead of stopping the
+  // updater, because the updater must still run the health checks of a newly booted OS image.
   const openUploads = () =>
     Uploads.open({
       directory,
@@ -226,7 +227,10 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
   })
 }
 
-/** Lists the installed images as a basis for delta transfer. Only the Kairos layout stores its slots as files. */
+/**
+ * Lists the installed OS image files, whose blocks need not be transferred again for a new image. The list is empty on
+ * systems without the Kairos layout, which do not store their images as files.
+ */
 function slotFiles(root: string): string[] {
   const { active, passive } = layoutOf(KAIROS_PATHS)
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))

@@ -29,7 +29,7 @@ export interface RunOptions {
 export const QUESTION_MS = 60_000
 /** The timeout for staging an image, long enough to download 5 GB at 2 Mbit/s. */
 export const STAGE_MS = 6 * 3_600_000
-/** The number of bytes kept from the end of stdout. Only a program that logs to stdout prints more. */
+/** The maximum number of bytes kept from the end of a program's stdout. Only log output is ever longer. */
 const OUTPUT_MAX = 4 * 1024 * 1024
 const STDERR_MAX = 4 * 1024
 const QUOTE_MAX = 500

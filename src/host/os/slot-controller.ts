@@ -1,4 +1,4 @@
-/** Polls this machine's OS slots, performs the upgrade step that the core requests, and reports the status. */
+/** Polls this machine's OS slots, performs the requested step of an OS upgrade, and reports the status. */
 import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -104,7 +104,10 @@ export class SlotController {
     }
   }
 
-  /** Calls `engine.begin` once, and again on every poll during a trial boot, which other programs may confirm early. */
+  /**
+   * Calls `engine.begin`, which keeps a new OS image marked as unconfirmed. It is called once at startup, and on every
+   * poll during a trial boot, because other programs may mark the boot as successful too early.
+   */
   async #begin(): Promise<void> {
     if (this.#isBegun && (this.#reported?.trial ?? null) === null) return
     try {

@@ -1,8 +1,8 @@
 /**
  * Defines the interface to an A/B update mechanism. To stage an image is to write it to a slot, and to arm it is to
  * schedule its trial boot. Every method is idempotent and interruptible: the machine always boots a system that has
- * worked (rule 7). The core makes all decisions. An engine stores the state that must survive while muster is down or
- * cannot write: the image on trial, the fallback image, and the reason for a rollback.
+ * worked (rule 7). All decisions are made in src/core. An engine stores the state that must survive while muster is
+ * down or cannot write: the image on trial, the fallback image, and the reason for a rollback.
  */
 import * as z from 'zod'
 import { HintedError } from '../../core/base/hinted-error.ts'
@@ -58,7 +58,7 @@ export const slotStatusSchema = z.object({
     })
     .nullable(),
   fallback: fallbackSchema.nullable(),
-  /** The attempt that installed the running image, or null if no previous image is available for a rollback. */
+  /** The number of the upgrade attempt that installed the running image, or null if it cannot be rolled back. */
   reversible: z.number().int().min(0).nullable(),
 })
 export type SlotStatus = z.infer<typeof slotStatusSchema>
@@ -111,12 +111,16 @@ export interface StagedRoot {
 
 export interface SlotEngine {
   readonly declares: EngineTraits
-  /** Keeps a trial boot unconfirmed. Called first after every boot, and repeatedly during a trial boot. */
+  /**
+   * Keeps a new image marked as unconfirmed in the boot loader, even if the OS has marked the boot as successful. It is
+   * called before any other method after a boot, and repeatedly during a trial boot.
+   */
   begin(): Promise<void>
   status(): Promise<SlotStatus>
   /**
-   * Writes the target to the inactive slot. The next boot is unchanged, unless the engine declares `stageArms`. A
-   * target without a file or reference is already in another slot. `stageArms` engines never get such a target.
+   * Writes the target image to the inactive slot. This does not change the next boot, unless the engine declares
+   * `stageArms`. If the target has neither `path` nor `ref`, the image must be taken from another slot; engines that
+   * declare `stageArms` never receive such a target.
    */
   stage(target: StageTarget): Promise<void>
   /** Downloads the image in advance, without changing any slot. */

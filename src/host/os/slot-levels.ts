@@ -1,6 +1,6 @@
 /**
- * Tracks which format level the muster in each inactive slot supports. Most slots cannot be inspected, so each muster
- * records its level for the image that it runs on. An unrecorded image is assumed to be at the first level.
+ * Tracks which format level is supported by the muster release in each inactive OS slot. Because most slots cannot be
+ * inspected, muster records its own level for each image that it runs on. Other images count as the lowest level.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -49,8 +49,8 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
     `--peer-key-file=${credentials.peer}`,
     `--peer-trusted-ca-file=${credentials.ca}`,
     '--peer-client-cert-auth',
-    // A peer may connect from an address that is not in its certificate, such as a second LAN address. Skipping the
-    // check is safe, because anyone with the CA key could add any address.
+    // Do not check a peer's IP address against its certificate, because the peer may connect from a second LAN address.
+    // The check adds no security, because anyone with the CA key can issue a certificate for any address.
     '--experimental-peer-skip-client-san-verification',
     `--initial-cluster=${cluster.join(',')}`,
     `--initial-cluster-state=${bootstrap.state}`,
@@ -59,12 +59,13 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
     '--pre-vote',
     `--heartbeat-interval=${heartbeatMs}`,
     `--election-timeout=${heartbeatMs * ELECTION_HEARTBEATS}`,
-    // etcd keeps all entries since the last snapshot in memory. A tenth of the default saves about 100 MB under load.
+    // Take snapshots ten times as often as by default. That saves about 100 MB under load, because etcd keeps all
+    // entries since the last snapshot in memory.
     '--snapshot-count=10000',
     // One hour of history is enough for watch clients that were briefly disconnected.
     '--auto-compaction-mode=periodic',
     '--auto-compaction-retention=1h',
-    // At this size (the default), etcd raises NOSPACE instead of filling the disk. The database is memory-mapped.
+    // Limit the memory-mapped database to 2 GiB (the default), so that etcd raises NOSPACE instead of filling the disk.
     `--quota-backend-bytes=${2 * 1024 ** 3}`,
     '--logger=zap',
     '--log-outputs=stderr',

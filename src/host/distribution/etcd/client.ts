@@ -65,7 +65,10 @@ export interface EtcdClient {
   members(url: string): Promise<MemberList>
   status(url: string): Promise<MemberStatus>
   linearizableRead(url: string): Promise<void>
-  /** Lists up to `most` keys with the prefix (empty for all keys), starting after `after`. With 0 it only counts. */
+  /**
+   * Lists up to `most` keys that have the prefix and sort after the key `after`. An empty prefix matches all keys. If
+   * `most` is 0, the keys are only counted.
+   */
   list(url: string, prefix: string, most: number, after?: string): Promise<KeyRange>
   deleteAll(url: string, prefix: string): Promise<void>
   addLearner(url: string, peerUrl: string): Promise<MemberList>

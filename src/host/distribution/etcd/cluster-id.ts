@@ -16,8 +16,9 @@ import type { Marker } from '../marker.ts'
 import { crc32c, frameOf, METADATA, parseSegment, type WalRecord } from './wal.ts'
 
 /**
- * Rewrites the cluster ID in a freshly restored etcd data directory. If this is interrupted, repeat the restore.
- * Returns null on success, or why the ID is unchanged: a future log format must not make the restore fail.
+ * Rewrites the cluster ID in a freshly restored etcd data directory. After an interruption, repeat the whole restore.
+ * Returns null on success. If the write-ahead log cannot be parsed, returns the reason instead of throwing, so that a
+ * future log format does not make restores fail.
  */
 export async function renewClusterId(directory: string, { genesis, epoch }: Marker): Promise<string | null> {
   const wal = join(directory, 'member/wal')

@@ -183,7 +183,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { args } = this.service
     const isSame = isSameMember(args, etcdArguments(config, this.#bootstrap(order)))
     if (!isSame || args.includes(FORCE_NEW_CLUSTER)) return 'it runs with another name, address or port'
-    // etcd reads its CA only when it starts.
+    // A new secret requires a restart, because the CA is derived from the secret and etcd reads the CA only at startup.
     const hasSecret = this.#opened === null || isDeepStrictEqual(this.#opened.secret, order.secret)
     return hasSecret ? null : 'the secret has changed'
   }
@@ -250,7 +250,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { self, members, gone, evict } = order
     const client = await this.#connect(order)
     const url = urlOf(self.address, this.#options.clientPort)
-    // A learner that never started has no name, so the plan's `evict` list cannot identify it.
+    // A learner that never started has no name to match against the plan's `evict` list. Unnamed learners are therefore
+    // removed whenever that list is not empty.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }
@@ -330,7 +331,10 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     this.#options.release?.stop()
   }
 
-  /** Returns the cached etcd client, or issues new certificates and reconnects, as at each start of etcd. */
+  /**
+   * Returns the cached etcd client. If there is none, or the member or the secret has changed, issues new certificates
+   * and creates a new client.
+   */
   async #connect({ self, secret }: EtcdOrder): Promise<EtcdClient> {
     if (this.#opened !== null && isDeepStrictEqual([this.#opened.self, this.#opened.secret], [self, secret]))
       return this.#opened.etcd

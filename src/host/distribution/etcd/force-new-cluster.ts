@@ -1,6 +1,6 @@
 /**
- * Recovers from quorum loss by starting etcd once with --force-new-cluster, which drops all other members. They rejoin
- * later. The procedure can be repeated until the marker file has the new epoch, and keeps a copy of the old data.
+ * Recovers from quorum loss by starting etcd once with --force-new-cluster, which drops all other members until they
+ * rejoin. A copy of the old data is kept, and an interrupted recovery can safely be repeated.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { OutputLog } from '../../base/log/output-log.ts'

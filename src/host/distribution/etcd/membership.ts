@@ -31,7 +31,8 @@ export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Pr
   }
   // An unnamed member has never started: a previous attempt added it, and this attempt can reuse it.
   if (own.name === '') return othersOf(list, joining)
-  // This voter lost its data. etcd must never start empty under an ID that has acknowledged entries.
+  // This machine is a voting member that lost its data. Refuse to start, because the other members rely on the log
+  // entries that this member ID has acknowledged.
   if (!own.isLearner) throw staleMember(serverAndPeersOf(joining))
   await changed('remove the learner that lost its data', () => etcd.remove(url, own.id))
   return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
@@ -51,7 +52,7 @@ type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly Dat
 export interface RemovalDelays {
   /** How long to wait for k3s or k0s to remove a departed node's member before muster removes it. */
   readonly removalMs: number
-  /** How long to wait before removing a learner whose join was abandoned, because it may still become a voter. */
+  /** The delay before removing an etcd learner whose join was abandoned, in case its promotion is still under way. */
   readonly evictMs: number
   /** How long to wait before removing a learner that never started. Null disables this, as k3s does it itself. */
   readonly unstartedMs: number | null
@@ -62,7 +63,10 @@ export interface RemovedMember {
   readonly name: string
 }
 
-/** Removes the etcd members of departed nodes and abandoned joins after a delay, but never a voter in the plan. */
+/**
+ * Removes, after a delay, the etcd members that removed nodes and abandoned joins have left behind. A voting member
+ * whose machine is still in the plan is never removed.
+ */
 export class OrphanedMembers {
   /** When each member ID was first seen as orphaned, in monotonic milliseconds. */
   #seen: ReadonlyMap<string, number> = new Map()
@@ -103,7 +107,8 @@ function reasonFor(
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
   if (unstartedMs === null) return null
-  // A named learner has started, but does not respond until it has the snapshot, which takes minutes on a slow link.
+  // Wait longer for a learner that has started (and so has a name), because it does not respond until it has received
+  // the leader's snapshot, which takes minutes on a slow link.
   return { event: 'datastore.evicted', delayMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
 }
 

@@ -46,7 +46,7 @@ export interface EtcdAddresses {
   readonly own: string
   readonly address: string
   readonly clientPort: number
-  /** The addresses of other members. A learner does not serve the member list, so it is fetched from them. */
+  /** The other etcd members, which supply the member list while the local member is a learner and cannot. */
   readonly others: readonly string[]
   nodeOf(member: EtcdMember): string
 }

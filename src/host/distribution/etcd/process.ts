@@ -1,4 +1,4 @@
-/** Checks etcd's version, and finds its process in /proc. A PID file could be stale, or not yet written. */
+/** Checks etcd's version, and finds its process by scanning /proc, because a PID file could be stale or missing. */
 import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
 import { isExecutable } from '../../base/files/read.ts'

@@ -10,7 +10,10 @@ import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { untaintReturned } from './lost-taint.ts'
 import { resolveReleasedPods } from './released-pods.ts'
 
-/** A short poll interval: once a replacement pod is ready, half of the requests fail until the old pod is deleted. */
+/**
+ * The poll interval while a pod on a failed machine is being replaced. It is short because, once the replacement is
+ * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
+ */
 const FAST_POLL_MS = 400
 /** After this many fast polls, the replacement pod is evidently slow to start, and polling slows down. */
 const FAST_POLLS_MAX = 300
@@ -26,7 +29,7 @@ export function startFailoverCleanup(
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
-      // Datastore health is not checked here, because it lags by seconds after an etcd election.
+      // Do not also require a healthy datastore, because the reported health lags by seconds after an etcd election.
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)

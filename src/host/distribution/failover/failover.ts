@@ -1,4 +1,7 @@
-/** Marks machines as failed in Kubernetes, until the leader's order (core/failover/lost-machines.ts) expires. */
+/**
+ * Runs the failover of the machines that the leader considers lost (core/failover/lost-machines.ts): marks them as
+ * failed in Kubernetes, and repeats that until the leader's request expires.
+ */
 
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -18,7 +21,10 @@ export interface Failover {
   stop(): Promise<void>
 }
 
-/** Retries are fast because clients are affected. They often fail during etcd's election (5 to 10 s in k3s). */
+/**
+ * The delay before a failed failover is retried. It is short, because client requests fail in the meantime. The first
+ * attempts often fail because etcd is electing a leader, which takes 5 to 10 s in k3s.
+ */
 const RETRY_MS = 200
 /** After this many failures, an etcd election is no longer the likely cause: retries slow down, with a warning. */
 const FAST_RETRIES_MAX = 20

@@ -29,7 +29,10 @@ import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
-/** Marks the machine as failed. A repeated call (`isRepeat`) does nothing if the kubelet has renewed its Lease since. */
+/**
+ * Marks the machine as failed in Kubernetes. A repeated call (`isRepeat`) does nothing if the machine's kubelet has
+ * renewed its Lease since the Node was tainted.
+ */
 export async function markAsFailed(
   api: Requests,
   machine: LostMachine,

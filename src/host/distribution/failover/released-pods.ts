@@ -12,10 +12,16 @@ import type { Pod } from '../kubernetes/schemas.ts'
 import { lastPodsOn, readSlices } from './endpoints.ts'
 
 const TEMPLATE = 'pod-template-hash'
-/** Marks a pod detached from its ReplicaSet. The label stores the template hash, the annotation the owner. */
+/**
+ * The key of the label and the annotation on a pod that a failover detached from its ReplicaSet. The label stores the
+ * pod's template hash, and the annotation stores the ReplicaSet's name.
+ */
 const RELEASED = 'muster.dev/released'
 
-/** Makes the pod's controller create a replacement, by deleting the pod or, if `isLast`, detaching it. */
+/**
+ * Makes the pod's controller create a replacement by deleting the pod. The last pod of a Service (`isLast`) is detached
+ * from its ReplicaSet instead, so that it can serve again if its machine returns.
+ */
 export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
   const { labels } = pod.metadata
   if (RELEASED in labels) return

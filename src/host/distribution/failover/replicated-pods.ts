@@ -20,7 +20,7 @@ export async function moveReplicatedPods(
   if (candidates.length === 0) return
   const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
   const claims = new Set(elsewhere.map(({ claim }) => claim))
-  // With a grace period of 0, the pod would disappear before Longhorn sees it terminating.
+  // Use a grace period of 1 s, because with 0 the pod would disappear before Longhorn sees it terminating.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

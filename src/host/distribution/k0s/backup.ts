@@ -68,7 +68,10 @@ export async function makeBackup(
 /** Returns the path of the file that records, during a restore, where the old data was moved. */
 const restoreRecordPath = ({ state }: K0sPaths, epoch: number): string => join(state, `restoring-${epoch}`)
 
-/** Rolls back an interrupted restore, whose partial data has the backup's marker. Returns whether there was one. */
+/**
+ * Rolls back an interrupted `k0s restore`, and returns whether it rolled one back. Such a restore is recognised by its
+ * `restoring-EPOCH` file, because the partly restored data contains a marker file from the backup.
+ */
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
   const { marker } = readData(paths)
   const epochs = namesIn(paths.state).flatMap((name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [])
@@ -116,7 +119,7 @@ export async function restoreBackup(
   }
   const why = await renewClusterId(paths.etcd, order)
   if (why !== null) await noteKeptClusterId(paths.state, order, why)
-  // Flush the restored data first, because writing the marker file commits the restore.
+  // Flush the restored data before writing the marker file, which records the restore as complete.
   for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })

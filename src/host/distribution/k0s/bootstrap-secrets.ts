@@ -14,7 +14,7 @@ const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
-  // Until a token rotation reaches this server, the server does not know which tokens are current.
+  // Leave the Secrets alone until a token rotation reaches this server, which until then may have outdated tokens.
   if (!renews || secret === null || agentSecret === null) return
   const wanted = [
     bootstrapSecret('server', bootstrapToken('server', secret, made)),

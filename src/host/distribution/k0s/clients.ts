@@ -80,17 +80,17 @@ export class K0sClients {
       api?.isHealthy('/readyz') ?? false,
       isHttpsReachable(serverUrl(OWN, JOIN_PORT)),
       api === null ? null : nullOnApiError(api.nodes()),
-      // muster names etcd members after their nodes.
+      // Member names need no conversion to node names, because muster names k0s' etcd members after their nodes.
       observeEtcd(order, etcd, (member) => member),
     ])
     if (etcd !== null) await correctPeerUrl(order, etcd, datastore)
-    // The API reports Kubernetes' version, not k0s': v1.36.1+k0s instead of v1.36.1+k0s.0.
+    // Discard the Nodes' versions, because they lack k0s' release number: v1.36.1+k0s instead of v1.36.1+k0s.0.
     const all = nodes?.map((node) => ({ ...node, version: null })) ?? []
     const apiReady = isReady && isJoinable
     if (apiReady && api !== null) await ensureBootstrapSecrets(order, api)
     return {
       ...datastore,
-      // A successful TLS request proves that the running k0s uses the CA on disk.
+      // Report the CA's hash as the cluster ID only after a TLS request has proved that the running k0s uses that CA.
       clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.own() : null,
       version: null,
       apiReady,
@@ -100,7 +100,7 @@ export class K0sClients {
   }
 
   #kubeletCredentials(order: KubernetesOrder): Promise<ClientCredentials | null> {
-    // One file holds certificate and key; the kubelet renews it.
+    // The kubelet keeps its current client certificate and private key together in this file.
     const kubelet = join(this.#paths.kubeletPki, 'kubelet-client-current.pem')
     return readCredentials(this.#authority.path(order) ?? this.#paths.authority, kubelet, kubelet)
   }
@@ -135,7 +135,10 @@ export class K0sClients {
   }
 }
 
-/** Corrects the only etcd member's peer URL, since `k0s restore` keeps the URL of the machine that made the backup. */
+/**
+ * Sets the peer URL of a single-member etcd cluster to this machine's address, because `k0s restore` keeps the URL of
+ * the machine that made the backup.
+ */
 async function correctPeerUrl(
   { self }: KubernetesOrder,
   etcd: EtcdClient,

@@ -63,7 +63,10 @@ function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
   ]
 }
 
-/** Whether etcd has a quorum, which without reachable peers means that it is the only member. NOSPACE is ignored. */
+/**
+ * Whether etcd passes its health check, ignoring the NOSPACE alarm. Because this etcd cannot reach any peer, passing
+ * proves that it has become the only member.
+ */
 async function hasQuorumAlone(): Promise<boolean> {
   try {
     const answer = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {

@@ -60,7 +60,8 @@ export function k0sDistro(options: K0sOptions): Distro {
   const tokenFor = (order: KubernetesOrder, target: string | null): string | null => {
     const secret = order.role === 'server' ? order.secret : order.agentSecret
     if (order.clusterId === null || secret === null) return null
-    // A single server gets a token that points to itself, so that it cannot create a new cluster if its data is lost.
+    // Without another server, the join token points to this server itself. A token is still needed, because k0s would
+    // otherwise create a new cluster if this server lost its data.
     const address = target ?? order.self.address
     return joinToken(
       order.role,
@@ -91,7 +92,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     setAside: (epoch) => setAside(paths, epoch),
     undoRestore: (order) => undoRestore(paths, order),
     aside: () => asideIn(paths),
-    // k0s flushes its binaries, keys and certificates to disk itself. Only containerd needs configuring, as in k3s.
+    // Make containerd flush images to disk, so that they survive a power cut. k0s already flushes its own files.
     async repair(version) {
       const dropIns = join(dirname(paths.config), 'containerd.d')
       if (releasesWith('containerd-2', version) === null) await writeSyncDropIn(paths.program, dropIns, 3)
@@ -121,7 +122,7 @@ export function k0sDistro(options: K0sOptions): Distro {
         ? forceNewK0sCluster(order, paths, k0sEnvironment(order, PATH), by)
         : restoreBackup(order, order.backup, paths, PATH, by),
     warnings: (order, context) => k0sWarnings(order, paths, context),
-    // kube-router restores its routes itself.
+    // k0s never needs a restart to repair the pod network, because kube-router restores lost routes itself.
     isPodNetworkLost: () => false,
     sharedFiles(order) {
       const path = authority.path(order)
@@ -134,7 +135,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     hasFormerToken: () => false,
     // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.
     async renewToken(order) {
-      // The API server becomes ready some seconds after etcd, or never if its settings are invalid.
+      // Check the API server too, because it becomes ready seconds after etcd, or never if its settings are invalid.
       const isOpen = order.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
       if (isOpen && clients.api !== null) await ensureBootstrapSecrets(order, clients.api)
       return true
@@ -143,7 +144,8 @@ export function k0sDistro(options: K0sOptions): Distro {
       const { api, etcd } = clients
       if (api === null) return []
       const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-      // k0s leaves these two objects behind when a controller is removed (k0s: docs/remove_controller.md).
+      // Delete a removed controller's ControlNode and EtcdMember, because k0s does not (k0s:
+      // docs/remove_controller.md).
       const forget = (name: string): Promise<unknown> =>
         Promise.all(
           [

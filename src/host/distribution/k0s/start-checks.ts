@@ -25,7 +25,10 @@ export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): voi
     )
 }
 
-/** Checks that k0s' ports are free, unless `run` has PID files of live children. The next k0s stops those children. */
+/**
+ * Checks that k0s' ports are free. The check is skipped if child processes of a previous k0s are still running (PID
+ * files in `run`), because they hold the ports and k0s stops them when it starts.
+ */
 export async function checkPorts({ role, self }: KubernetesOrder, run = '/run/k0s'): Promise<void> {
   if (role === 'agent' || hasChildren(run)) return
   for (const port of [API_PORT, JOIN_PORT, KONNECTIVITY_PORT]) await checkPortFree('0.0.0.0', port)

@@ -136,7 +136,8 @@ export function restartFingerprint(
   // Tokens are part of the fingerprint, because k3s reads them only at startup.
   const tokens = [secret && serverPassword(secret, made), agentSecret && agentPassword(agentSecret, made)]
   const variables = Object.entries(environment).sort()
-  // k3s also reads registries.yaml only at startup, and an agent's config.yaml does not reflect that setting.
+  // Enabling registry mirrors needs a restart too, because k3s reads registries.yaml only at startup. The setting is
+  // added separately, because it does not appear in an agent's config.yaml.
   const mirrors = settings.registry ? ['registry'] : []
   return JSON.stringify([role, version, kept, settings[role].args, variables, tokens, ...mirrors])
 }

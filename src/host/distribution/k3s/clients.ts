@@ -29,7 +29,7 @@ export async function kubeletApi(
 export class K3sClients {
   readonly #paths: K3sPaths
   #opened: { readonly connections: K3sClientset; readonly of: unknown } | null = null
-  /** The API server has not been ready since k3s started. */
+  /** True from the start of k3s until its API server is ready for the first time. */
   #isStarting = true
 
   constructor(paths: K3sPaths) {
@@ -48,7 +48,10 @@ export class K3sClients {
     return seen
   }
 
-  /** Returns the password with which agents join. k3s' token file takes precedence, as the plan may be ahead of k3s. */
+  /**
+   * Returns the password with which agents join. The password in k3s' token file is preferred, because the plan may
+   * contain a new secret that k3s does not use yet.
+   */
   async #nodePassword({ agentSecret, secret, made }: KubernetesOrder): Promise<string | null> {
     const tokenFile = await readIfExists(join(this.#paths.server, 'agent-token'))
     const written = tokenFile === null ? undefined : /::node:(\S+)/.exec(tokenFile)?.[1]

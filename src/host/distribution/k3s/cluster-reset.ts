@@ -70,10 +70,11 @@ export async function resetDatastore(
     if (backup !== null) await restoreCopy(server, kept)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
-  // Only a restore needs a new cluster ID. A plain reset keeps etcd's log, which marks the former members as removed.
+  // Only a snapshot restore needs a new etcd cluster ID to keep the former members out. A reset without a snapshot
+  // keeps etcd's log, which marks those members as removed.
   const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
   if (why !== null) await noteKeptClusterId(paths.state, order, why)
-  // Flush the restored data first, because writing the marker file commits the restore.
+  // Flush the restored data before writing the marker file, which records the restore as complete.
   await syncTree(server)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })

@@ -27,16 +27,17 @@ export async function writeFiles(
 }
 
 /**
- * Backdates k3s' passwd file to 1970, so that k3s replaces it with the datastore's copy. k3s rewrites the file at each
- * start, but the copy only in a token rotation. If they differ and the file is 3 s newer, k3s refuses to start ("newer
- * than datastore and could cause a cluster outage"). After an agent token change, this hits every second start.
+ * Backdates k3s' passwd file to 1970, so that k3s replaces the file with the copy in the datastore. Otherwise k3s
+ * refuses to start if the file differs from that copy and is 3 s newer ("newer than datastore and could cause a cluster
+ * outage"). That would happen at every second start after the agent token changes, because k3s rewrites the file at
+ * each start but updates the copy only in a token rotation.
  */
 async function backdatePasswd(passwd: string): Promise<void> {
   const found = await stat(passwd).catch(() => null)
   if (found !== null && found.mtimeMs > 0) await utimes(passwd, 0, 0)
 }
 
-/** Writes k3s' token files, pinned to the CA's hash. Only the first server, which creates the CA, has no hash yet. */
+/** Writes k3s' token files. A token includes the cluster CA's hash, unless the CA has not been created yet. */
 async function writeTokens(order: KubernetesOrder, paths: K3sPaths): Promise<void> {
   const { role, secret, agentSecret, made, clusterId } = order
   if (role === 'server' && secret !== null) {

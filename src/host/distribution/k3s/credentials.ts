@@ -36,13 +36,13 @@ export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<vo
   await writeDurably(nodePassword, `${randomBytes(16).toString('hex')}\n`)
 }
 
-/** Matches k3s' credential files. `name` holds the etcd member name, which is safe to regenerate. */
+/** Matches k3s' credential files, and the file `name` with the etcd member name, which is also safe to regenerate. */
 const CREDENTIAL = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/
 
 async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<string[]> {
   const found = await Promise.all([
     filesIn(join(server, 'tls'), { recursive: true }),
-    // containerd's directory has the key of the embedded registry.
+    // Include containerd's directory, because it contains the private key of k3s' embedded registry.
     ...[join(server, 'cred'), etcd, agent, join(agent, 'containerd')].map((directory) => filesIn(directory)),
   ])
   return found.flat().filter((path) => CREDENTIAL.test(path))
@@ -56,7 +56,10 @@ function isTorn(path: string, text: string): boolean {
 
 const SERVING_CERTIFICATE = 'dynamic-cert.json'
 
-/** Maps a file in `tls` to related files. It must be regenerated if any of them is missing or corrupt. */
+/**
+ * Maps each certificate file to its related files. If one of those is missing or corrupt, k3s must reissue the
+ * certificate.
+ */
 const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
   // k3s rewrites a kubeconfig only when it reissues the certificate that the kubeconfig refers to.
   'client-admin.crt': ['cred/admin.kubeconfig'],
@@ -65,7 +68,7 @@ const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
   'client-scheduler.crt': ['cred/scheduler.kubeconfig'],
   'client-kube-apiserver.crt': ['cred/api-server.kubeconfig'],
   'client-k3s-cloud-controller.crt': ['cred/cloud-controller.kubeconfig'],
-  // k3s would keep serving this cached certificate, even after regenerating the CA.
+  // Discard the cached serving certificate with its CA, or k3s would keep using it after regenerating the CA.
   [SERVING_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
 }
 

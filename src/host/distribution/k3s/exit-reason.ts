@@ -18,7 +18,8 @@ const CAUSES: CausePatterns = [
   ],
   [/token CA hash does not match|CA cert validation failed(?!.*is not yet valid)/, 'ca-mismatch'],
   [/encrypted with different token|bootstrap data already found and/, 'token-mismatch'],
-  // Newer releases log the server's "not authorized". Skip the lines in which this server rejects another node.
+  // Newer k3s releases log a rejected token as "not authorized". The lookbehind excludes the lines in which this server
+  // rejects another node's token.
   [/\b401 Unauthorized\b|(?<!response to \S+): not authorized\b/, 'token-refused'],
   [/Node password rejected|node password rejected|unable to verify password for node/, 'node-password'],
   [/duplicate node name found/, 'duplicate-name'],
@@ -44,7 +45,10 @@ const CAUSES: CausePatterns = [
   [CONNECTION_REFUSED, 'unreachable'],
 ]
 
-/** Patterns of an incomplete bootstrap. They apply only to the latest start, as older data may be gone. */
+/**
+ * Log patterns that indicate an incomplete bootstrap. They are matched only against the output of k3s' latest start,
+ * because earlier output may refer to data that has since been moved aside.
+ */
 const INCOMPLETE_BOOTSTRAP: CausePatterns = [
   [
     /no bootstrap data found in datastore|failed to read consistent index|failed to stat MVCC KV store/,
@@ -67,7 +71,10 @@ const SHUTDOWN = 'Shutdown request received: '
 /** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
 const FATAL_LINE = /level=fatal|leaderelection lost|^panic: /i
 
-/** Returns the first fatal message. Since November 2025, k3s stops its components in turn, which logs more errors. */
+/**
+ * Returns the first fatal message in k3s' output. Later errors are only consequences, because releases since November
+ * 2025 shut their components down one by one.
+ */
 function reasonIn(last: string): string | null {
   const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || FATAL_LINE.test(line))
   if (line === undefined) return null

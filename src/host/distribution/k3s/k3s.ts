@@ -94,7 +94,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
-    // A half-restored backup still has the old marker, and is moved aside like old data.
+    // An interrupted restore needs no undoing here: its data still has the old epoch, so it is moved aside as obsolete.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
@@ -135,7 +135,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       // Errors are ignored, because the next poll retries.
       await nameServers.follow(order.self.name, api).catch(() => undefined)
       if (!isRestoreUnfinished(paths, order)) return observed
-      // Report no cluster ID until `renewToken` finishes the restore, because no node can join with the plan's token.
+      // Withhold the cluster ID until `renewToken` has finished the restore, so that other nodes do not try to join
+      // while k3s may still accept only the backup's token.
       return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
     },
     hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),
@@ -164,7 +165,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       const token = await readIfExists(paths.serverToken)
       const keys = await etcdCredentials(paths)
       if (token === null || keys === null) throw nothingToSave()
-      // During a rotation, the CA keys in the datastore may already be encrypted with a newer token.
+      // Back up only if this server has the newest token. During a token rotation, the CA keys in the datastore may
+      // already be encrypted with a newer token than the one that the backup would store.
       const isNewest =
         order.renews &&
         order.secret !== null &&

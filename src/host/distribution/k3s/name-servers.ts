@@ -42,7 +42,8 @@ export class PodNameServers {
     const path = join(this.#etc, 'resolv.conf')
     const before = await readIfExists(path)
     if (before === null) return
-    // Skip a leftover file that the kubelet does not use. Releases without a kubelet config file cannot be checked.
+    // Do nothing if the kubelet's configuration does not refer to this resolv.conf. On k3s releases that have no
+    // kubelet configuration file, assume that the resolv.conf is in use.
     const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
     if (kubelet?.includes(path) === false) return
     for (const file of HOST_RESOLVER_FILES) {

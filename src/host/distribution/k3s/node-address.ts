@@ -6,7 +6,10 @@ import { type KubernetesNode, nodePath } from '../kubernetes/api.ts'
 import { nullOnStatus } from '../kubernetes/api-error.ts'
 import type { Requests } from '../kubernetes/objects.ts'
 
-/** The Node annotations that k3s' cloud controller reads. The kubelet writes the second, and both must agree. */
+/**
+ * The two Node annotations from which k3s' cloud controller reads the node's IP. They must have the same value. The
+ * kubelet writes PROVIDED_IP.
+ */
 const INTERNAL_IP = 'k3s.io/internal-ip'
 const PROVIDED_IP = 'alpha.kubernetes.io/provided-node-ip'
 const UNSPECIFIED_IP = '0.0.0.0'

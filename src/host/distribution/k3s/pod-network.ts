@@ -13,7 +13,10 @@ import { isZero, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-
 import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 
 const DEVICE = 'flannel.1'
-/** How long the pod network may be missing. k3s creates it within seconds of a restart; flannel retries every 30 s. */
+/**
+ * How long flannel's device or routes may be missing before the pod network counts as lost. This allows for a restart
+ * of k3s, which takes seconds, and for flannel's retry interval of 30 s.
+ */
 const TIMEOUT_MS = 45_000
 /** A longer timeout for a k3s that was running before the daemon started, because the machine may have just booted. */
 const ADOPTED_TIMEOUT_MS = 120_000
@@ -26,7 +29,8 @@ const netConf = z.object({ Backend: z.object({ Type: z.string() }) })
 export function readFlannelBackend(agentDirectory: string): FlannelBackend {
   try {
     const path = join(agentDirectory, 'etc/flannel/net-conf.json')
-    // k3s writes the kubeconfig before flannel's file at each start. An older flannel file predates a CNI switch.
+    // k3s writes the kubelet's kubeconfig and then flannel's configuration at each start. A flannel configuration that
+    // is older than the kubeconfig is therefore stale, for example after a switch to another CNI plugin.
     const startedAt = statSync(join(agentDirectory, 'kubelet.kubeconfig')).mtimeMs
     if (statSync(path).mtimeMs < startedAt) return null
     return netConf.parse(JSON.parse(readFileSync(path, 'utf8'))).Backend.Type
@@ -70,7 +74,8 @@ export class PodNetwork {
     if (isThere && through !== null) this.#isMade = true
     this.#goneAt = isThere || through === null ? null : (this.#goneAt ?? now)
     const timeoutMs = this.#isMade === null ? ADOPTED_TIMEOUT_MS : TIMEOUT_MS
-    // For a k3s that was already running, expect a VXLAN device, but expect routes only after seeing them once.
+    // If k3s started before this daemon, assume that flannel had created its VXLAN device. Do not assume the same for
+    // `host-gw` routes, because a single node has none.
     const isMade = this.#isMade ?? backend === 'vxlan'
     this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= timeoutMs
   }

@@ -12,7 +12,8 @@ export const K3S: ProgramInfo = {
   // k3s prints its file name, such as `k3s-v1.33`, so a renamed binary is recognised by the `+k3s` version suffix.
   versionPattern:
     /^(?:k3s|\S{1,255}(?= version v[^\s+]{1,64}\+k3s)) version (v\d{1,4}\.\d{1,4}\.\d{1,4}[A-Za-z0-9.+-]{0,64})(?:\s|$)/m,
-  // Almost every k3s command extracts the binary's contents into the data directory, and ignores --config for that.
+  // Set K3S_DATA_DIR, because almost every k3s command first extracts the binary's contents into the data directory,
+  // and does not read that directory's location from --config.
   environment: ({ data }) => ({ K3S_DATA_DIR: data }),
   releaseName: (architecture) =>
     architecture === 'amd64' ? 'k3s' : `k3s-${architecture === 'arm' ? 'armhf' : architecture}`,

@@ -9,7 +9,8 @@ import type { K3sPaths } from './paths.ts'
 export async function repair(paths: K3sPaths): Promise<string[]> {
   const torn = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
   await ensureNodePassword(paths)
-  // k3s imports these directories since March 2026. The second applies if the user has a version 2 config template.
+  // k3s releases since March 2026 import containerd drop-ins from config-v3.toml.d, or from config.toml.d if the user's
+  // containerd template has version 2.
   const containerd = join(paths.agent, 'etc/containerd')
   await writeSyncDropIn(paths.program, join(containerd, 'config-v3.toml.d'), 3)
   await writeSyncDropIn(paths.program, join(containerd, 'config.toml.d'), 2)

@@ -23,7 +23,7 @@ import { passwordOf, serverPassword } from './tokens.ts'
 
 const formerSchema = z.strictObject({
   version: z.literal(1),
-  /** The datastore epoch that the restore created. In any other epoch, this file is stale. */
+  /** The epoch (generation number) of the restored datastore. This record is ignored in any other epoch. */
   epoch: z.number().int().min(1),
   /** The backup's server password. It is null for a local k3s snapshot, which already uses the plan's token. */
   password: z.string().nullable(),
@@ -50,7 +50,10 @@ export async function noteRestore(
   await writeDurably(pathIn(paths), textOf({ version: 1, epoch, password, isTold: true }))
 }
 
-/** Throws a DatastoreError if the backup has another token and k3s is too old to rotate it, so no server could join. */
+/**
+ * Throws a DatastoreError if the backup's token differs from the current token and k3s is too old to rotate tokens. No
+ * other server could join after such a restore.
+ */
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readStarted(paths.state)?.k3s ?? null
   const releases = releasesWith('token-rotation', version)

@@ -14,7 +14,7 @@ export async function ensureSnapshot(
   path: string,
 ): Promise<void> {
   if (readSnapshot(paths.state) === name) return
-  // k3s does not create the snapshot directory if it is given by a flag.
+  // Create the snapshot directory here, because k3s does not create a directory that is passed with --dir.
   await mkdir(directoryOf(paths), { recursive: true, mode: 0o700 })
   // Override any --etcd-snapshot-dir that the user has set. All releases accept that flag as --dir.
   const where = ['--data-dir', paths.data, '--dir', directoryOf(paths)]

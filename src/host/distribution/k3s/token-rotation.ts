@@ -1,4 +1,4 @@
-/** Rotates k3s' server token in this server's rollout step. Unlike `k3s token rotate`, it hides tokens from `ps`. */
+/** Rotates k3s' server token through k3s' API, because `k3s token rotate` would expose the tokens in `ps`. */
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { tokenNotRotated } from '../kubernetes/problems/kubernetes-problems.ts'

@@ -15,7 +15,10 @@ import type { InstalledProgram } from './program/program.ts'
 
 /** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */
 export interface KubernetesData extends DataState {
-  /** Whether k3s has recorded that its etcd member was removed. It would then rejoin as a new member on its own. */
+  /**
+   * Whether k3s wrote a tombstone file because its etcd member was removed. With that file, k3s would rejoin as a new
+   * member at its next start, without muster's approval.
+   */
   readonly isTombstone: boolean
 }
 
@@ -75,7 +78,9 @@ export interface Distro {
   observe(order: KubernetesOrder): Promise<ClusterObservation>
   /** Whether this machine runs a kubelet, and therefore has a Node. */
   hasNode(order: KubernetesOrder): boolean
-  /** The datastore was restored, and still has the backup's token. */
+  /**
+   * Whether the datastore was restored from a backup and still uses the backup's token instead of the current token.
+   */
   hasFormerToken(order: KubernetesOrder | null): boolean
   /** Rotates the datastore to the plan's current token. Returns false if k3s or k0s must restart to use it. */
   renewToken(order: KubernetesOrder): Promise<boolean>

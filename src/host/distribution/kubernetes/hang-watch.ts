@@ -8,7 +8,9 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 export const HUNG_MS = 3 * 60_000
 
 export class HangWatch {
-  /** Whether the API has been ready since the last start. A slow start is not a hang, and a restart would not help. */
+  /**
+   * Whether the API server has been ready since the last start. Until then, the server counts as starting, not hung.
+   */
   #hasWorked = false
   #unresponsiveSince: number | null = null
 

@@ -28,8 +28,8 @@ export function kubeconfig(
         cluster: {
           server: serverUrl(host),
           'certificate-authority-data': base64(credentials.ca),
-          // Verify a name that every server certificate contains. The certificate lacks user-chosen host names, and
-          // gains a new DHCP address only after a restart.
+          // Verify the server under a name that every API server certificate contains. `host` may not be in the
+          // certificate if it is a user-chosen name, or a DHCP address assigned since the last restart.
           'tls-server-name': 'kubernetes.default',
         },
       },
@@ -52,7 +52,7 @@ export function kubeconfig(
 function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwork): string {
   switch (address) {
     case 'lan':
-      // Prefer the cluster's shared address. Without the mesh, the node's own address is its LAN address.
+      // Prefer the servers' virtual IP, then the LAN address. Without a mesh, the node's address is the LAN address.
       return order.address ?? machine.lanAddress ?? order.self.address
     case 'mesh':
       return order.self.address

@@ -69,7 +69,7 @@ export interface KubernetesOptions {
   readonly releases?: SupplyOptions
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
-  /** Saves a regular backup in addition to the named pre-rollout snapshot. It never rejects. */
+  /** Saves a regular datastore backup before a rollout, in addition to the etcd snapshot `snapshot`. Never throws. */
   backUp?(snapshot: string): Promise<void>
   readonly log: WriteLog
   count(counter: string): void
@@ -89,7 +89,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #reconciler: ReconcilerHandle
   readonly #paths: KubernetesPaths
   readonly #preparations: Preparations
-  /** Obtains k3s if this machine lacks it. It is null for k0s, and if release downloads are disabled. */
+  /**
+   * Downloads k3s if it is not installed. This field is null if the cluster runs k0s or has disabled such downloads.
+   */
   readonly #supply: K3sSupply | null
   readonly #target: ServerToJoin
   readonly #tokens = new TokenChoice()
@@ -98,20 +100,25 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #hang = new HangWatch()
   readonly #shared: SharedFiles
   readonly #checksums = new ChecksumCache()
-  /** The settings revision whose binary and images have all been downloaded. */
+  /** The revision of the cluster settings for which the k3s or k0s binary and all images have been downloaded. */
   #prepared: number | null = null
   /** Whether the service has been enabled for boot since it was last started. */
   #isEnabled = false
-  /** Whether the datastore's token has been confirmed as current since the last start. */
+  /** Whether muster has verified, since k3s or k0s last started, that no token rotation is pending on this node. */
   #isRenewed = false
   /** Whether the keys and certificates from the last start have been flushed to disk. */
   #isSynced = false
   #isRemoved = false
-  /** Why the program first exited since it was last ready. */
+  /** The error message of the first exit in the current crash loop of k3s or k0s. */
   #firstExit: string | null = null
-  /** When the node was last ready since its last start. An adopted process is assumed to have been ready until now. */
+  /**
+   * When the node was last seen ready, or -Infinity if it has not been ready since muster started k3s or k0s. The
+   * initial value is the current time, because a k3s or k0s that predates this daemon is assumed to have been ready.
+   */
   #readyAt = performance.now()
-  /** The SHA-256 of the binary that this server offers to other machines, although the settings do not list it. */
+  /**
+   * The SHA-256 of the k3s or k0s binary that this server shares on request, in addition to the configured downloads.
+   */
   #offeredSha256: string | null = null
   readonly #fallback: FallbackGuard
 
@@ -157,7 +164,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
     const own = this.#ownOrder()
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
-    // A repeated bootstrap resets the failure count, but should still report the reason for its very first exit.
+    // Keep the first exit's error across bootstrap retries, even though each retry resets `failures`.
     const isFirst = failures === 1 && own?.action !== 'initialise'
     const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
     this.#firstExit = first
@@ -180,8 +187,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   isUnfinished({ action }: KubernetesOrder): boolean {
     if (action === 'initialise') return isBootstrapUnfinished(this.#paths)
-    // etcd creates its database before its write-ahead log. With only the database, k0s assumes that it has joined, and
-    // etcd would create a new cluster. Moving the data aside is safe: a member without a log has never voted.
+    // A join is unfinished if etcd created its database but not yet its write-ahead log. k0s would assume that it has
+    // joined, and etcd would create a new cluster. Such data can safely be moved aside, because the member never voted.
     return action === 'join' && this.readData().hasLog && !existsSync(join(this.#paths.etcd, 'member/wal'))
   }
 
@@ -304,7 +311,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async observe(order: KubernetesOrder): Promise<ClusterObservation> {
     const observed = await this.#distro.observe(order)
-    // Flush to disk before reporting a healthy member, because the plan then records the member permanently.
+    // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
     if (!this.#isSynced && isHealthy(order, observed)) {
       if (order.action !== 'run') await this.#distro.sync()
       await finishBootstrap(this.#paths)
@@ -363,8 +370,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { loop } = this.#reconciler
     // Report only a warning: the node may still manage to join, and an error would fail its rollout step.
     if (problem !== null) loop.addProblem({ ...problem, severity: 'warning' })
-    // Keep reporting the last exit until the node is ready or, during a join, until its etcd responds. Otherwise a
-    // crash loop would not halt a rollout.
+    // Keep reporting why k3s or k0s last exited, so that a crash loop halts a rollout. The report ends when the node is
+    // ready or, during a join, when the local etcd responds.
     else if (!(order.action === 'join' && observed.memberState !== 'unknown'))
       loop.addProblem(this.service.failure)
     return null
@@ -531,7 +538,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#writeFiles(order, wanted)
     const last = readStarted(this.#paths.state)
     if (last === null || last.revision === order.revision || last.k3s !== program.version) return
-    // Record the new revision without a restart, because its settings change nothing for this node.
+    // Record the new settings revision as applied without a restart, because it changes nothing for this node.
     await writeStarted(this.#paths.state, { ...last, revision: wanted.started.revision })
   }
 
@@ -539,7 +546,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#distro.writeFiles(this.#tokens.orderWithToken(order), wanted)
   }
 
-  /** Removes app manifests before a start. The current ones are written again at the next manifest lease renewal. */
+  /**
+   * Removes the app manifests before k3s or k0s starts, because they may be outdated. The manifest reconciler writes
+   * them again once it knows that they are current.
+   */
   #clearManifests(): Promise<void> {
     return clearManifests({ kind: this.kind, path: this.#paths.manifests })
   }

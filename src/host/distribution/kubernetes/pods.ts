@@ -52,7 +52,10 @@ export async function evictPod(
   }
 }
 
-/** Deletes a pod if it exists, ignoring disruption budgets. Without `anyUid`, a newer pod of that name is an error. */
+/**
+ * Deletes a pod if it exists, ignoring disruption budgets. If a new pod with the same name has replaced the pod, the
+ * call fails, unless `anyUid` is set.
+ */
 export async function deletePod(
   api: Requests,
   pod: PodReference,

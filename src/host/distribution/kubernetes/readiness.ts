@@ -42,7 +42,7 @@ function whyNotReady(
   { observed, isRunning, silent, told, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = order.role === 'server' && order.action === 'run' && !order.settings.external
-  // Without a quorum, k3s crash-loops. Naming the unreachable members explains that better than k3s' output does.
+  // If most other servers are unreachable, report a lost quorum, because k3s then crash-loops with unhelpful errors.
   const isCut = isMember && silent.length > order.members.length / 2
   if (isMember && !observed.hasQuorum && (isCut || observed.memberState === 'voter')) {
     const down = observed.members.filter((member) => !member.isHealthy && member.node !== order.self.name)

@@ -1,4 +1,4 @@
-/** Describes volumes that a storage system replicates across machines. A feature such as Longhorn reads them. */
+/** Defines the types for volumes that a storage system, such as Longhorn, replicates across machines. */
 import type { Requests } from './objects.ts'
 
 export interface ReplicatedVolume {

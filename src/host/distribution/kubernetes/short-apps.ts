@@ -41,7 +41,8 @@ export const shortApps = (
 export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
   const [apps, volumes] = await Promise.all([degradedAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
-  // List failed replicas separately, because a volume that wants three replicas on two machines is always degraded.
+  // List each failed replica in addition to its volume, so that a new failure shows even on a volume that is always
+  // degraded, such as one that wants three replicas on two machines.
   const short = degraded.flatMap(({ claim, failed }) =>
     ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
   )

@@ -20,7 +20,10 @@ import { replaceFile } from '../kubernetes/program/program.ts'
 /** The file name prefix that distinguishes muster's manifests from those of k3s and the user. */
 const PREFIX = 'muster-app-'
 const STACK_FILE = 'manifest.yaml'
-/** A YAML string, which k0s rejects as a manifest. A comment would be an empty manifest, and delete the objects. */
+/**
+ * The placeholder content of a suspended k0s manifest. k0s rejects this text, and so leaves the app's objects alone. A
+ * YAML comment would not work, because k0s would read it as an empty manifest and delete the objects.
+ */
 const WITHDRAWN = 'muster holds this manifest back until it knows that it is the newest'
 
 export interface ManifestDirectory {

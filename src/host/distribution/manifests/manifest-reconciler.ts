@@ -1,6 +1,7 @@
 /**
- * Downloads the plan's manifests on a server, and hands them to k3s or k0s while the manifest lease allows it
- * (core/datastore/manifest-lease.ts). It has its own loop, because a pass of the main reconciler can take minutes.
+ * Downloads the plan's manifests on a server, and hands them to k3s or k0s only while the server holds a lease that
+ * shows that they are current (core/datastore/manifest-lease.ts). This runs in a separate loop, because one pass of the
+ * distribution's reconciler can take minutes.
  */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -25,7 +26,9 @@ import {
 import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
-  /** The distribution whose leftover manifests from a previous daemon are withdrawn at startup. */
+  /**
+   * The distribution whose manifest directory is checked at startup, to disable manifests that an earlier daemon left.
+   */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>
@@ -91,7 +94,7 @@ export class ManifestReconciler {
   async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
     const wanted = order.isWanted ? order.planned : []
     const placed = new Set<string>()
-    // Withdraw outdated manifests first, because other servers rely on that happening promptly.
+    // Disable outdated manifests first, because other servers assume that this server promptly stops applying them.
     for (const name of await manifestNames(directory)) {
       const manifest = order.planned.find((planned) => planned.name === name)
       const onDisk = await this.#checksums.sha256(manifestPath(directory, name))
@@ -118,12 +121,12 @@ export class ManifestReconciler {
     if (placed.size > 0) this.#keepGuard(directory)
   }
 
-  /** Whether this is still the newest order, and its lease has not ended. */
+  /** Whether `order` is still the latest desired state, and this server's lease to apply manifests has not expired. */
   #holds(order: ManifestsOrder): boolean {
     return order === this.#order && order.until !== null && performance.now() < order.until
   }
 
-  /** Whether the manifest should be applied now, according to the latest order, which may have arrived mid-pass. */
+  /** Whether the manifest should be applied according to the latest desired state, which can change during a pass. */
   #isDue({ name, sha256 }: Manifest): boolean {
     const order = this.#order
     if (order === null || !this.#holds(order) || !order.due.includes(name)) return false

@@ -13,7 +13,7 @@ import type { Launch, Service, ServiceOwner } from '../service/service.ts'
 import type { ClusterObservation } from './observation.ts'
 import type { ReconcileLoop } from './reconcile-loop.ts'
 
-/** The desired state of etcd, k3s or k0s on this machine. Despite the name, it also applies to agents. */
+/** The desired state of etcd, k3s or k0s on this machine, which may be a server or an agent. */
 export type MemberOrder = Exclude<DistributionOrder, { readonly kind: 'none' }>
 
 export interface ReconcilerHandle {
@@ -26,7 +26,8 @@ export interface ReconcilerHandle {
 
 /**
  * The operations of one distribution. They throw DatastoreError for problems that an operator can fix. `Desired` is the
- * local configuration that each pass derives from the order. Only k3s and k0s implement the optional methods.
+ * local configuration that each pass derives from the desired state (`Order`). Only k3s and k0s implement the optional
+ * methods.
  */
 export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   readonly kind: Order['kind']
@@ -41,7 +42,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   isBootstrapBroken?(order: Order): boolean
   /** Whether the data comes from a first start that never completed, so that nothing depends on it. */
   isUnfinished?(order: Order): boolean
-  /** Whether etcd has removed this member, in cases that the exit reason does not reveal. */
+  /** Whether the etcd cluster has removed this member, even if the process did not exit with that error. */
   wasRemoved?(): boolean
   /** Explains why the data has no marker file, if the reason is known, such as a k3s installed without muster. */
   explainForeign?(): DatastoreError | null
@@ -51,8 +52,8 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   setAside(epoch: number): Promise<string>
   aside(): string[]
   /**
-   * Rebuilds the datastore as a single member, from a backup or from local data of an earlier epoch. It keeps a copy of
-   * the old data, and writes the marker file last.
+   * Rebuilds the datastore as a single-member cluster, from a backup or from this machine's existing data, and keeps a
+   * copy of the old data. The marker file is written last, because it records the reset as complete.
    */
   reset(order: Order): Promise<void>
 
@@ -72,7 +73,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   promote(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
   /** Returns why the running process must be stopped, or null. It also reports the problems that it finds. */
   whyEnd(order: Order, desired: Desired, observed: ClusterObservation): Promise<string | null>
-  /** Whether this node has fully joined, so that it may run `maintain`. */
+  /** Whether this node has fully joined the cluster. The periodic tasks in `maintain` run only after that. */
   isJoined(order: Order, observed: ClusterObservation): boolean
   /** Runs periodic tasks, such as removing departed nodes. Returns whether more work is pending. */
   maintain(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>

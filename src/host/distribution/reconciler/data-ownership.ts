@@ -27,7 +27,10 @@ export interface OwnedData {
 type Order = ServerAndPeers &
   Pick<Extract<DistributionOrder, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
 
-/** Throws on foreign or missing data, and moves obsolete data aside. `isIncomplete` marks an interrupted first start. */
+/**
+ * Throws if the datastore's data is unexpectedly missing or belongs to another cluster, and moves obsolete data aside.
+ * `isIncomplete` means that the data was left by an interrupted first start.
+ */
 export async function ensureOwnData(
   data: OwnedData,
   order: Order,
@@ -38,7 +41,7 @@ export async function ensureOwnData(
   const wanted: Marker = { genesis, epoch }
   const { isPresent, marker } = data.read()
   const isOurs = isMember && sameDatastore(marker, wanted)
-  // The plan has abandoned this data if it has moved to a later epoch, or has demoted this server to an agent.
+  // The data is obsolete if this server is now an agent, the datastore was rebuilt, or the first start was interrupted.
   const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
   if (isPresent && !isOurs && !(isAbandoned && (!isMember || action !== 'run'))) {
     await data.end('its data belongs to another datastore')

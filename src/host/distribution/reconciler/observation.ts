@@ -2,12 +2,15 @@
 import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
 
-/** The cluster's state as seen from this machine. With an external datastore, `voter` means that the API is ready. */
+/**
+ * The cluster's state as seen from this machine. With an external datastore there is no etcd member, so `memberState`
+ * is `voter` whenever the API server is ready.
+ */
 export interface ClusterObservation extends EtcdObservation {
   /** etcd's cluster ID or, with Kubernetes, the hash of the server CA. */
   readonly clusterId: string | null
   readonly version: string | null
-  /** The API server is ready, and others can join through it. */
+  /** Whether the local API server is ready, so that other nodes can join through this server. */
   readonly apiReady: boolean
   readonly nodes: readonly KubernetesNode[]
   readonly self: KubernetesNode | null

@@ -26,7 +26,7 @@ export class ReconcileLoop {
   readonly #loop: ControllerLoop
   #order: DistributionOrder | null = null
   #problems: readonly HostProblem[] = []
-  /** When the process last started or a new order arrived, in monotonic milliseconds. */
+  /** When the process last started or the desired state last changed, in monotonic milliseconds. */
   #changedAt = 0
 
   constructor(driver: ReconcileSteps) {
@@ -72,7 +72,10 @@ export class ReconcileLoop {
     return performance.now() - this.#changedAt < FAST_PHASE_MS ? this.#driver.pollFastMs : POLL_UNHEALTHY_MS
   }
 
-  /** Aborts the pass if a newer order has arrived or the loop has stopped. Call this before every irreversible step. */
+  /**
+   * Aborts the reconcile pass if the desired state has changed or the loop has stopped. Call this before every
+   * irreversible step.
+   */
   throwIfSuperseded(order: DistributionOrder): void {
     if (this.#order !== order || this.stopped.aborted) throw new Superseded()
   }

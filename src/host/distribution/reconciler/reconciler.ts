@@ -4,9 +4,10 @@
  *
  *     data is ours → program downloaded → ports free → files written → running → learner → voter → ready
  *
- * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a
- * reboot, never starts anything without an order, and never deletes data (rules 4 and 8). It restarts a program
- * only for a new role or revision, or if it is already unusable, because the plan relies on it for quorum (rule 6).
+ * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a reboot,
+ * never starts anything before the desired state is known, and never deletes data (rules 4 and 8). It restarts a
+ * program only for a new role or new settings, or if the program is already unusable, because the quorum may depend on
+ * it (rule 6).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -130,7 +131,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   async #pass(order: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
-    // Poll often while data is present, because an operator may be moving away data that blocks the bootstrap.
+    // There is no desired state yet. If old data blocks the bootstrap, poll often to notice when an operator moves it.
     if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
     const own = this.#isOwn(order) ? order : null
     const isPrepared = own === null || this.#backend.prepare(own)
@@ -158,7 +159,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
     if (!isPrepared) return POLL_BLOCKED_MS
-    // Search again: a child of a crashed daemon may not have called exec yet at the time of the first search.
+    // Look for a running process again, to avoid starting a second one. The first search misses a process that a
+    // crashed daemon had forked but that had not called exec yet.
     if (await service.adopt()) return this.#loop.pollMs()
     const launch = await this.#backend.start(order, desired)
     if (launch !== null) {
@@ -182,7 +184,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // A corrupt member cannot learn of its removal. If it is told to join, the other members have all of its data.
+        // Treat a member with corrupt data as removed once the plan tells it to rejoin, because its etcd cannot start
+        // and learn of the removal. Nothing is lost, because the other members have all the data.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -210,7 +213,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Move aside only what a previous daemon left. Otherwise a crash loop during bootstrap would fill the disk.
+    // Count incomplete data as a broken bootstrap only if a previous daemon left it. Such data is moved aside and kept,
+    // so doing that after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)

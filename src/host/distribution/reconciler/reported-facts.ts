@@ -1,4 +1,4 @@
-/** Converts the observations of a reconcile pass into the state reported to the core, and detects changes. */
+/** Builds the reported status of etcd, k3s or k0s from each reconcile pass, and detects when that status changes. */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionFacts } from '../../../core/plan/orders.ts'

@@ -1,6 +1,6 @@
 /**
- * Starts and adopts processes that outlive the daemon, so that a crash or an upgrade of muster does not stop a server.
- * The next daemon finds the process in /proc, and then tracks it by PID and start time.
+ * Starts and monitors processes that outlive the daemon, so that a crash or an upgrade of muster does not stop a
+ * server. The next daemon finds the process in /proc, and then tracks it by PID and start time.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,9 +16,9 @@ import { PRESENCE_MS } from '../timing.ts'
 export interface DetachedProcess {
   readonly pid: number
   readonly args: readonly string[]
-  /** The size of the log file when the process was started or adopted. */
+  /** The size of the log file when this daemon started the process or found it already running. */
   readonly logOffset: number
-  /** When the process was started or adopted, in monotonic milliseconds. */
+  /** When this daemon started the process or found it already running, in monotonic milliseconds. */
   readonly since: number
   isRunning(): boolean
   /** Describes the exit status, such as `code 1` or `signal SIGKILL`. */

@@ -69,7 +69,10 @@ export type CausePatterns = readonly (readonly [RegExp, ExitCause])[]
 /** Matches a connection refused by another machine. Refusals on loopback are normal while components start. */
 export const CONNECTION_REFUSED = /(?<!127\.0\.0\.1:\d{1,5}: (?:connect: )?)connection refused/
 
-/** Finds the exit cause in a log. `causes` is in priority order, as a symptom may come before or after its cause. */
+/**
+ * Finds in a program's log why it exited. The order of `causes` decides between several matches, because the order of
+ * the log lines does not show which error caused the others.
+ */
 export function findExitReason(causes: CausePatterns, output: string): ExitReason {
   const lines = output.split('\n').flatMap((line) => parseLine(line) ?? [])
   const errors = lines.filter(({ isError }) => isError)
@@ -93,7 +96,10 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
 /** How many of the most recent log lines are searched if no error line matches. */
 const LINES_READ = 20
 
-/** Finds a running program's current error in its latest log lines. A removal or a stopped etcd counts at any age. */
+/**
+ * Finds a running program's current error in its latest log lines. Two permanent errors are searched for in the whole
+ * output: that the etcd member was removed, and that etcd has stopped.
+ */
 export function reasonWhileRunning(
   { exitReason, withoutEtcd }: Pick<ProgramInfo, 'exitReason' | 'withoutEtcd'>,
   output: string,

@@ -41,7 +41,7 @@ export interface InitSystem {
   disable(role: NodeRole): Promise<void>
   /** Returns the unit's recent output, since muster last started the unit or since the daemon started. */
   output(role: NodeRole): Promise<string>
-  /** Returns the last run that exited. When muster notices an exit, the unit has usually been restarted already. */
+  /** Returns the exit status and output of the unit's last finished run, even if the unit has been restarted since. */
   endedRun(role: NodeRole): Promise<EndedRun>
   /** Rotates the unit's log file, if the init system does not. */
   rotate(): void
@@ -109,13 +109,13 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
     get wasRemoved() {
       return wasRemoved
     },
-    // The init system has its own back-off.
+    // muster adds no restart delay, because systemd or OpenRC applies its own backoff.
     restartAt: 0,
     async adopt() {
       for (const each of ROLES) {
         if (!(await isOurUnit(each))) continue
         const found = await manager.status(each)
-        // After a boot, the unit waits for muster's `may-run` file, so there is no process to adopt yet.
+        // After a boot, an active unit does not count as running while it still waits for muster to create `may-run`.
         if (found.pid === null && !(found.isActive && existsSync(permitPath(run)))) continue
         role = each
         seen = found

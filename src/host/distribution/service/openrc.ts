@@ -19,9 +19,9 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   /** supervise-daemon does not report restarts, so each new PID counts as one restart. */
   let restarts = 0
   let last: number | null = null
-  /** Where the last start's output begins. */
+  /** The offset in the log file at which the output of the service's latest start begins. */
   let offset = log.size()
-  /** The log as captured between an exit and the restart, if muster polled during that time. */
+  /** The end of the log, saved if muster polled the service after it exited and before OpenRC restarted it. */
   let inPause: string | null = null
   return {
     program,
@@ -46,7 +46,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       offset = log.size()
       inPause = null
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
-      // The service was started at boot and is waiting for the `may-run` file, which now exists.
+      // A service that OpenRC started at boot continues by itself, now that muster has created the `may-run` file.
       if ((await statusOf(services[role])) === STARTING) return
       await tool(kind, 'rc-service', services[role], 'start')
     },

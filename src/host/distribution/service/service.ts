@@ -17,7 +17,7 @@ export interface Launch {
 }
 
 export interface Service {
-  /** Whether the process is running or starting, as of the last `adopt`, `start` or `checkExit`. */
+  /** Whether the process was running or starting when muster last checked. */
   readonly isRunning: boolean
   /** The problem that explains why the process keeps exiting, or null if there is nothing to report yet. */
   readonly failure: HostProblem | null

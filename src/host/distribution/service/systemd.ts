@@ -10,8 +10,9 @@ import type { Launch } from './service.ts'
 import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
 /**
- * The location of muster's drop-in. It sorts last to beat the override.conf that Kairos' provider leaves in /etc, which
- * would start k3s with EdgeVPN's arguments. It is in /run, so that it does not persist once muster is removed.
+ * The directory of muster's systemd drop-in. It is under /run, so that the drop-in does not outlive muster. The file
+ * name sorts last in order to override the override.conf of Kairos' provider, which starts k3s with EdgeVPN's
+ * arguments.
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
@@ -70,7 +71,10 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
 
 /** The maximum number of journal lines that are analysed for one run of the service. */
 const LINES = 200
-/** How many journal lines are searched for the last exit. A restarted k3s logs a thousand lines within seconds. */
+/**
+ * How many journal lines are searched for the service's last exit. The limit is high, because a restarted k3s logs a
+ * thousand lines within seconds.
+ */
 const LINES_SEARCHED = 3_000
 
 /** Extracts the last exit status and its output from the journal, because `systemctl show` loses it on a restart. */

@@ -29,7 +29,7 @@ const APPS_MS = 20_000
 export const APPS_MAX = 1_000
 /** The maximum number of machines polled per round. Machines with the oldest reports go first. */
 const ASKED_MAX = 32
-/** When a cached report expires. This is multiplied by the number of rounds needed to poll every machine. */
+/** The lifetime of a cached health report. It is multiplied by the number of rounds needed to poll every machine. */
 const OLD_MS = 60_000
 
 const share = z.number().min(0).max(1)

@@ -45,6 +45,6 @@ async function usedOf(path: string): Promise<number | null> {
   if (stats === null || stats.blocks === 0) return null
   const { blocks, bfree, bavail, files, ffree } = stats
   const used = blocks - bfree
-  // btrfs reports 0 inodes.
+  // Ignore inode usage if the file system reports a total of 0 inodes, as btrfs does.
   return Math.max(used / Math.max(1, used + bavail), files === 0 ? 0 : 1 - ffree / files)
 }

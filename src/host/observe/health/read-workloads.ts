@@ -66,7 +66,7 @@ async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
   }).catch(() => [])
   return new Map(
     events
-      // Older kubelets repeat "Unable to attach or mount volumes: … timed out", which would hide the cause.
+      // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
       .filter(({ reason, message }) => reason === 'FailedMount' && message.startsWith('MountVolume'))
       .sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0))
       .map(({ involvedObject, message }) => [involvedObject.uid, message]),

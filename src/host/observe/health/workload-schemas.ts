@@ -117,7 +117,7 @@ function podError(status: Pod['status']): string | null {
 const STARTING = ['ContainerCreating', 'PodInitializing']
 
 function containerError({ image, state, lastState }: Pod['status']['containerStatuses'][0]): string | null {
-  // The kubelet reports this after a boot, until it has created the pod's sandbox again.
+  // The kubelet reports the reason `Unknown` after a reboot, until it has recreated the pod's sandbox.
   if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
   const { reason, message } = state.waiting ?? {}
   if (!reason || STARTING.includes(reason)) return null
@@ -245,7 +245,7 @@ export const persistentVolumeSchema: z.ZodType<Volume> = z
     )
     return {
       name: metadata.name,
-      // A Released volume still refers to its deleted claim, whose name a new claim may have reused.
+      // Ignore the claimRef of a Released volume, because that claim was deleted and a new claim may have its name.
       claim: spec.claimRef == null || status.phase === 'Released' ? null : fullName(spec.claimRef),
       machine: others.length === 0 ? machine : null,
       path: spec.local.path ?? spec.hostPath.path ?? null,

@@ -66,7 +66,10 @@ const CHECKS = {
 } satisfies Readonly<Record<string, Check>>
 export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
-/** The checks that are valid while the cluster runs. The port and IP range checks would flag the cluster itself. */
+/**
+ * The preflight checks that can be repeated while the cluster runs. The port and IP range checks are excluded, because
+ * they would report the cluster's own ports and routes as conflicts.
+ */
 export const CHECKS_WHILE_RUNNING: readonly CheckName[] = ['programs', 'disk']
 
 export interface PreflightResult {
@@ -120,7 +123,9 @@ async function meshRange({ cluster, interfaceName }: PreflightConfig): Promise<H
   return route === null ? [] : [rangeOverlap(cluster.vpnCidr, route).problem]
 }
 
-/** Finds routes that conflict with a running mesh's IP range. A mesh that is down reports its own errors. */
+/**
+ * Finds routes that conflict with the mesh's IP range. Skipped while the mesh is down, as it then reports conflicts.
+ */
 export async function meshRangeConflicts(
   { vpnMode, vpnCidr }: Pick<ClusterSettings, 'vpnMode' | 'vpnCidr'>,
   interfaceName: string,

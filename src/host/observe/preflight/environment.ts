@@ -106,7 +106,7 @@ function checkWatchdog(root: string): CheckResult[] {
   return [{ name: 'watchdog', about: used?.name ?? '', problems }]
 }
 
-/** Probes a peer's TCP port. UDP can only be tested once muster runs on both sides, so the daemons test it. */
+/** Probes a peer's TCP port. The UDP port is not probed here, because that needs a muster daemon on both machines. */
 async function checkPeer(text: string): Promise<CheckResult> {
   const { host, port } = endpointOf(parseAddress(text))
   const name = `way to ${text}`

@@ -40,7 +40,10 @@ export function existingKubernetes(
   return findExistingCluster(places, readDataOfK3s(places), root)
 }
 
-/** Checks the k3s or k0s binary, unless a download is configured or an existing cluster's settings apply instead. */
+/**
+ * Checks the installed k3s or k0s binary. The check is skipped if the configuration names a download, or if this
+ * machine already belongs to a cluster, whose settings override the local configuration.
+ */
 export async function checkKubernetesProgram(
   config: DaemonPaths & {
     readonly settings: Settings

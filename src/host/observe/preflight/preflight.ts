@@ -1,6 +1,6 @@
 /**
- * Checks this machine and its connectivity to peers until the machine is ready. The core decides which problems delay
- * cluster bootstrap. After bootstrap, this module watches for new networks that overlap the mesh's IP range.
+ * Checks this machine and its connectivity to peers until the machine is ready, and reports problems that may delay the
+ * cluster's bootstrap. After bootstrap, this module watches for new networks that overlap the mesh's IP range.
  */
 
 import type { NodeId } from '../../../core/base/ids.ts'
@@ -35,7 +35,10 @@ import { Neighbours } from './neighbours.ts'
 
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
-/** A tunnel is down after this long without traffic. WireGuard replies within 10 s even if the payload is filtered. */
+/**
+ * A WireGuard tunnel counts as down after receiving nothing for this long. A working tunnel is never that quiet when
+ * probed, because WireGuard answers with a keepalive within 10 s even if a firewall drops the probe.
+ */
 const TUNNEL_IDLE_MS = 30_000
 /** The number of peers probed per round. Up to the same number of peers with failures are probed in addition. */
 const PEERS_MAX = 8
@@ -61,7 +64,7 @@ export interface PreflightOptions {
 
 export interface Preflight {
   problems(): HostProblem[]
-  /** Call this before notifying the core of the peer, because the core may form a cluster with it immediately. */
+  /** Registers a new peer. Call this before the state machine learns of the peer and may form a cluster with it. */
   connected(peer: NodeId, addresses: readonly string[]): void
   join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
   stop(): Promise<void>
@@ -134,7 +137,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
     const address = addresses.get(peer)
-    // Probe the UDP port only before WireGuard binds it, and only on the LAN: NAT hole punching happens later.
+    // Probe the peer's UDP port only while WireGuard has not bound it. Probe only peers on the LAN, because a port
+    // behind NAT is unreachable until the mesh has punched a hole.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
     const tried = (path: NeighbourPath, arrives: boolean): void =>
       neighbours.tried(peer, path, arrives, performance.now())
@@ -212,7 +216,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const report = await readReport(stream)
           recordReport(from, report)
           await sendReport(stream, reportFor(from))
-          // Probe in return, because a ready machine starts no routine exchanges of its own.
+          // Probe the sender in return, because once this machine is ready it no longer starts routine probes itself.
           await probePaths(from, report)
         }
         answer().catch((error: unknown) =>

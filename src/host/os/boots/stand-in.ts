@@ -8,7 +8,10 @@ import { bootedSlot, type FallbackTrigger, fallCause } from '../engines/kairos/b
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
 import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
 
-/** config/debian/initramfs-tools/scripts/recovery writes these two files. Kairos' recovery system does not. */
+/**
+ * The files in which the recovery initramfs (config/debian/initramfs-tools/scripts/recovery) reports the state of the
+ * partitions and the boot error. They do not exist in Kairos' recovery system.
+ */
 const PARTITIONS = 'run/slots/partitions'
 const ERROR_IN_RECOVERY = 'run/slots/boot-fault'
 /** The maximum length of a quoted boot error, so that the message fits into the status sent to other machines. */
@@ -66,7 +69,10 @@ const partitionsIn = (text: string): Partition[] =>
     return state === '' ? [] : [{ label, state, device }]
   })
 
-/** Describes a recovery boot in ASCII for the console. `why` is null after a manual choice or with an old GRUB. */
+/**
+ * Builds the warning that the machine booted into recovery, in ASCII for the console. `why` is null if a user selected
+ * recovery in the boot menu, or if the GRUB configuration is too old to record a reason.
+ */
 function inRecovery(why: string | null, partitions: readonly Partition[]): StandIn {
   const found = partitions
     .filter(({ state }) => state !== 'sound')

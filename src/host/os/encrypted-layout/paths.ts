@@ -24,7 +24,10 @@ export function diskPlaces(root: string) {
     isNew: join(clear, ENCRYPTED_FOLDER, 'new'),
     tang: join(clear, ENCRYPTED_FOLDER, 'tang'),
     recovery: join(clear, ENCRYPTED_FOLDER, 'recovery.jwk'),
-    /** The passphrase of the recovery key's LUKS key slot. cryptsetup needs an existing passphrase to add a key. */
+    /**
+     * The file with the LUKS passphrase that the recovery key protects. It is kept because cryptsetup needs an existing
+     * passphrase to add another key.
+     */
     passphrase: join(root, 'usr/local/.disk-passphrase'),
   }
 }

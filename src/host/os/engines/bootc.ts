@@ -98,7 +98,7 @@ export class BootcTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // bootc needs no confirmation. greenboot, if installed, runs its own health checks.
+    // bootc has no step that marks a boot as successful. greenboot, if installed, does that after its own checks.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {

@@ -69,8 +69,8 @@ async function isImageBased(shell: Shell): Promise<boolean> {
 }
 
 /**
- * Whether rpm-ostree did the last upgrade. rpm-ostree identifies a deployment by its commit and bootc by its image, so
- * bootc would not recognise the recorded deployment.
+ * Whether muster did the last OS upgrade with rpm-ostree. If so, muster must not switch to bootc, because the upgrade
+ * is recorded by its OSTree commit and bootc identifies deployments by image.
  */
 async function isByRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
   const last = await lastArmed(join(stateDirectory, RECORD))

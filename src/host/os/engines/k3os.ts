@@ -74,7 +74,7 @@ export class K3osTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // k3OS needs no confirmation, because the booted version is already the default.
+    // On k3OS, a successful boot does not have to be confirmed, because the booted version is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {

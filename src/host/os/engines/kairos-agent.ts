@@ -43,7 +43,8 @@ export class KairosAgentTool implements SlotTool {
     const mode = MODES[(await this.#agent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#agent('state', 'get', 'kairos.version')).trim() || null
     const staged = await this.#shell.noted(STAGED)
-    // A staged upgrade has moved the running image to the passive slot, although the agent still reports active.
+    // Once an upgrade is staged, the running image is in the passive slot, although kairos-agent still reports
+    // `active`.
     const booted = staged !== null && mode === 'active' ? 'passive' : mode
     const slots = ['active', 'passive', 'recovery'].map((slot) => ({
       slot,
@@ -96,7 +97,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // Kairos has already confirmed the boot in its own boot stage.
+    // There is nothing to do, because Kairos marks every boot as successful as soon as userspace starts.
   }
 
   async why(): Promise<FallbackCause | null> {
@@ -138,8 +139,9 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /**
-   * Copies the working passive image over the failed active image, which kairos-agent is about to move to passive.
-   * Makes passive the default meanwhile, and strips the boot counters from entry names so that they do not move too.
+   * Preserves the working passive image by copying it over the failed active image, because kairos-agent's upgrade
+   * overwrites the passive image with the active image. Also makes the passive slot the boot default in the meantime,
+   * and removes the boot counters from the active boot entries, so that the passive entries do not inherit them.
    */
   async #keepPassive(): Promise<void> {
     await this.#run('bootctl', 'set-default', PASSIVE)

@@ -1,7 +1,7 @@
 /**
- * Upgrades plain OSTree systems (ostree: man/ostree-admin-*.xml). Staging adds a non-default deployment, and arming
- * deploys the same commit as the default. OSTree has no trial boots: a deployment that fails to boot stays the default,
- * unless greenboot or the boot loader counts boots.
+ * Upgrades plain OSTree systems (ostree: man/ostree-admin-*.xml). muster first adds the new commit as a non-default
+ * deployment, and deploys it as the default just before the reboot. OSTree does not fall back by itself: a deployment
+ * that fails to boot stays the default, unless greenboot or the boot loader counts failed boots.
  */
 
 import { runOrThrow, type Shell, STAGE_MS, unexpectedOutput } from '../shell.ts'
@@ -75,7 +75,7 @@ export class OstreeTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // OSTree needs no confirmation, because the booted deployment is already the default.
+    // With OSTree, a successful boot does not have to be confirmed, because the deployment is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {

@@ -48,11 +48,11 @@ export class RosTool implements SlotTool {
   }
 
   async arm(): Promise<void> {
-    // `ros os upgrade` has already selected the new version for the next boot.
+    // There is nothing to do, because `ros os upgrade` has already selected the new version for the next boot.
   }
 
   async confirm(): Promise<void> {
-    // RancherOS needs no confirmation, because the booted version is already the default.
+    // On RancherOS, a successful boot does not have to be confirmed, because the booted version is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {

@@ -93,7 +93,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The booted deployment is already the default. greenboot, if installed, runs its own health checks.
+    // The boot does not have to be confirmed, because the booted deployment is already the default.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -135,7 +135,10 @@ const argsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
 /** Chooses `rebase` for a container image or REMOTE:BRANCH, and `deploy` for a version or a commit. */
 const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
 
-/** Explains why a deployment did not boot. A missing deployment was never finalised, which happens at shutdown. */
+/**
+ * Explains why a staged OSTree deployment did not boot. If the deployment no longer exists, the machine lost power,
+ * because OSTree makes a staged deployment permanent only during a clean shutdown.
+ */
 export async function deploymentFailure(
   shell: Shell,
   slot: string,

@@ -78,7 +78,7 @@ export class SnapTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // snapd has already confirmed the boot.
+    // There is nothing to do, because snapd marks the boot as successful when it starts.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {

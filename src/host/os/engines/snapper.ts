@@ -120,12 +120,12 @@ export class SnapperTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The booted snapshot is already the default. health-checker, if installed, runs its own checks.
+    // The boot does not have to be confirmed, because the booted btrfs snapshot is already the default.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // health-checker's state file cannot show why a boot failed: with systemd-boot, version 1.13 empties it after a
-    // healthy boot.
+    // If health-checker is installed, assume that it caused the fallback. Its state file cannot confirm that, because
+    // with systemd-boot, version 1.13 empties the file after the next healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {
@@ -135,7 +135,7 @@ export class SnapperTool implements SlotTool {
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    // snapper refuses to roll back to the current default (cmd-rollback.cc).
+    // Skip the rollback if the previous snapshot is already the default, because snapper would fail (cmd-rollback.cc).
     if (from === null || (await this.facts()).next.slot !== from)
       await runOrThrow(this.#shell, 'transactional-update', ['rollback', from ?? 'last'], {
         timeoutMs: STAGE_MS,

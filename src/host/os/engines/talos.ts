@@ -71,7 +71,7 @@ export class TalosTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // Talos confirms the boot by itself.
+    // There is nothing to do, because Talos marks the boot as successful by itself.
   }
 
   async why(): Promise<FallbackCause | null> {

@@ -53,7 +53,7 @@ const recordSchema = z.strictObject({
       reason: z.string().max(1_024).nullable(),
     })
     .nullable(),
-  /** A rollback that was started in the given boot. The update tool may not have performed it yet. */
+  /** A rollback that muster requested during the boot `bootId`, and that the update tool may not have performed yet. */
   leaving: z
     .strictObject({ bootId: name, reason: z.string().max(1_024) })
     .nullable()
@@ -192,7 +192,7 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // After a fallback, the same attempt number can be scheduled again for a second trial boot.
+    // If the trial boot failed, schedule it again even for the same attempt number, because a retry keeps the number.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -225,7 +225,7 @@ export class ToolEngine implements SlotEngine {
     const last: ArmedSlot | null = toRollBack(record, number)
     if (last === null) return
     const leaving = { bootId, reason: reason.slice(0, 1_024) }
-    // Record the intent first, because some tools reboot immediately. A power cut may still prevent the rollback.
+    // Record the rollback as pending before running the update tool, because some tools reboot immediately.
     await this.#writeOrCache({ ...record, leaving })
     try {
       await this.#tool.rollback(last, reason)
@@ -258,8 +258,8 @@ export class ToolEngine implements SlotEngine {
       }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Ask the tool for a reason only if the slot was set to boot, because tools also mark a slot as bad while writing
-    // it. A tool that reboots by itself may have done so before `isSet` was saved.
+    // Ask the update tool why the boot failed only if the slot was set to boot, because tools also mark a slot as bad
+    // while writing it. Always ask a tool that reboots by itself, because the reboot may come before `isSet` is saved.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }
@@ -282,8 +282,8 @@ export class ToolEngine implements SlotEngine {
   }
 
   /**
-   * Saves the record, or keeps it in memory if the write fails, because a full disk must not block a rollback. The next
-   * boot then still detects the fallback, but without its reason.
+   * Saves slots.json, or keeps its content in memory if the write fails, because a full disk must not block a rollback.
+   * After the reboot, muster then still detects the rollback, but no longer knows the reason.
    */
   async #writeOrCache(record: Record): Promise<void> {
     this.#unwritten = record
@@ -316,7 +316,10 @@ function withEnd(
   }
 }
 
-/** Resolves a pending rollback after a reboot. If the failed image is still running, the rollback must be repeated. */
+/**
+ * Records a pending rollback as complete once the machine has rebooted into another image. If the failed image booted
+ * again, clears the pending rollback, so that it is requested again.
+ */
 function resolveRollback(record: Record, running: ToolSlot | null, bootId: string): Record {
   const { leaving } = record
   const last = record.armed ?? record.ended

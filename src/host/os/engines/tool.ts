@@ -29,11 +29,14 @@ export interface SlotTool {
   prefetch?(target: StageTarget): Promise<void>
   /** Installs the target and returns its slot, or null if the target is already running. */
   stage(target: StageTarget): Promise<string | null>
-  /** Fingerprints the package repositories behind a mutable reference. Null for a fixed reference, or if unknown. */
+  /**
+   * Hashes the state of the package repositories from which the target would be installed. Returns null if the target
+   * is a fixed version, or the state is unknown.
+   */
   origin?(target: StageTarget): Promise<ImageOrigin | null>
   /** Returns the path of the slot's root file system. Null if it is inaccessible or is not meant to contain muster. */
   rootOf?(slot: string): Promise<string | null>
-  /** Sets the slot to boot next. Switching the boot loader must be the last action. */
+  /** Sets the slot to boot next. An implementation must change the boot loader's selection as its last step. */
   arm(armed: ArmedSlot): Promise<void>
   confirm(armed: ArmedSlot): Promise<void>
   why(armed: ArmedSlot): Promise<FallbackCause | null>

@@ -17,7 +17,7 @@ export interface GuardedCommandDrainOptions {
   /** The path of a marker file that tells a restarted daemon that the machine still needs to be uncordoned. */
   readonly mark: string
   readonly drainer: NodeDrainer
-  /** Returns the attempt number of the disruption lock that this machine holds for a command, or null. */
+  /** Returns the number that identifies the disruption lock that this machine holds for `muster run`, or null. */
   heldLock(): number | null
   readonly pollMs?: number
 }

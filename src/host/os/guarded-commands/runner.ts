@@ -32,7 +32,7 @@ export interface GuardedCommandRunnerOptions {
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
-  /** Throws if the machine would not come back up after a reboot. `drain` includes the same check. */
+  /** Throws if the machine would not come back up after a reboot. Not needed after `drain`, which checks the same. */
   beforeReboot?(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
@@ -159,7 +159,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     log: OutputLog,
   ): string | null => {
     if (code === 0) return null
-    // A command that reboots the machine may be killed by that reboot.
+    // Count the command as successful if a reboot killed it, because the command itself may have caused the reboot.
     if (hasBooted && (code === null ? reboots : code > SIGNALLED)) return null
     const how =
       code === null

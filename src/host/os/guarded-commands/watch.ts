@@ -74,7 +74,8 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   // release their inhibitor locks, which can take half a minute or more.
   const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
-  // Use the output, because only `running` exits with 0. A timeout counts as a shutdown until the next poll.
+  // Check the output, because the exit code is non-zero for every state except `running`. If systemctl times out,
+  // assume a shutdown until the next poll.
   const state = await runProgram('systemctl', ['is-system-running'], asking)
   return state.isTimedOut || state.stdout.trim() === 'stopping'
 }

@@ -151,7 +151,8 @@ async function* hashed(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> 
     hash.update(chunk as Uint8Array)
     yield chunk as Uint8Array
   }
-  // Append tar's end marker, which many layers omit because Go accepts that. The digest still detects truncation.
+  // Append tar's end-of-archive marker, which many layers omit because Go's tar reader does not require it. This cannot
+  // hide a truncated layer, because the layer's digest is verified.
   yield new Uint8Array(2 * 512)
 }
 

@@ -21,9 +21,15 @@ const LABEL = 'COS_PERSISTENT'
 const MIB = 2 ** 20
 /** sysfs reports sizes in 512-byte sectors, regardless of the disk's real sector size. */
 const SYSFS_SECTOR_BYTES = 512
-/** The smallest gain worth a resize. The backup GPT and an undersized last block group always leave space unused. */
+/**
+ * The minimum unused space that triggers a resize. A threshold is needed, because the backup GPT and an undersized last
+ * ext4 block group leave some space unused even after a resize.
+ */
 const GAIN_MIN_BYTES = 128 * MIB
-/** A partition of at least this size is assumed to be sized on purpose. Kubernetes does not fit into a smaller one. */
+/**
+ * A partition of at least this size is assumed to have been sized deliberately. A smaller partition is assumed to need
+ * growing, because Kubernetes would not fit on it.
+ */
 const CHOSEN_MIN_BYTES = 1_024 * MIB
 /** The timeout for the resize tools, long enough for terabytes on a slow disk. */
 const TOOL_MS = 15 * 60_000
@@ -105,7 +111,7 @@ async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promi
 function partitionAt(point: string): Partition | null {
   const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
-  // Find the device by number. The mount refers to it by label, and a second disk may have the same label.
+  // Find the device by its major and minor number, because a second disk may have the label that the mount uses.
   const own = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
   const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
   if (!isPartition(own)) return null

@@ -28,7 +28,7 @@ const providersIn = (root: string): readonly string[] =>
 export const distributionIn = (blocks: CloudConfig): string | null =>
   DISTRIBUTIONS.find((key) => enabledSchema.safeParse(blocks[key]).success) ?? null
 
-/** Returns the path of another installed provider that would handle this cloud-config, even with a muster token. */
+/** Returns the path of an installed Kairos provider, other than muster, that would also act on this cloud-config. */
 export function otherProvider(root: string, blocks: CloudConfig): string | null {
   const isForAny = isForKairos(blocks) || blocks.cluster !== undefined
   return isForAny ? providerFor(blocks, providersIn(root)) : null

@@ -34,13 +34,14 @@ const REBOOTMGR_FILES = ['/etc/rebootmgr.conf', '/etc/rebootmgr/rebootmgr.conf']
 /** The services that reboot into any staged update, including an update that muster staged. */
 const REBOOT_WHEN_STAGED: readonly Rebooter[] = [
   {
-    // Flatcar's reboot manager exits if REBOOT_STRATEGY=off is set (locksmith: locksmithctl/daemon.go).
+    // locksmithd's configuration need not be checked, because the service exits if REBOOT_STRATEGY=off is set
+    // (locksmith: locksmithctl/daemon.go).
     unit: 'locksmithd.service',
     does: 'reboots as soon as an update of Flatcar is written',
     off: mask('locksmithd.service'),
   },
   {
-    // `bootc upgrade --apply` reboots even if nothing is newer than what is staged (bootc: cli.rs).
+    // This timer runs `bootc upgrade --apply`, which also reboots into an image that muster staged (bootc: cli.rs).
     unit: 'bootc-fetch-apply-updates.timer',
     does: 'gets the newest image, then reboots',
     off: mask('bootc-fetch-apply-updates.timer'),
@@ -57,7 +58,7 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     unit: 'rebootmgr.service',
     does: 'reboots in its own maintenance window when anything asks for it',
-    // `rebootmgrctl set-strategy off` lasts only until the next reboot (rebootmgr: rebootmgrctl.1).
+    // Mask the unit, because `rebootmgrctl set-strategy off` lasts only until a reboot (rebootmgr: rebootmgrctl.1).
     off: mask('rebootmgr.service'),
     isHarmless: async (shell) => {
       const texts = await Promise.all(REBOOTMGR_FILES.map((path) => shell.read(path)))
@@ -127,7 +128,7 @@ const REBOOTERS: readonly Rebooter[] = [
       const asked = ['config', 'get', 'phonehome.allowed_commands']
       const { exitCode, stdout } = await shell.run('kairos-agent', asked).catch(() => NO_OUTPUT)
       const allowed = stdout.trim()
-      // By default, upgrades and reboots are allowed.
+      // If `phonehome.allowed_commands` is unset or unreadable, assume Kairos' default, which allows remote reboots.
       if (exitCode !== 0 || allowed === '' || allowed === 'null') return false
       return !/^\W*(upgrade|upgrade-recovery|reboot|reset|exec)\W*$/m.test(allowed)
     },
@@ -176,7 +177,10 @@ export async function rejectAutoRebooters(shell: Shell): Promise<void> {
 
 export interface RebooterWatch {
   problems(): readonly HostProblem[]
-  /** Also scans Kubernetes for reboot operators while this server is the leader. muster never disables those. */
+  /**
+   * Starts scanning Kubernetes for reboot operators, such as kured, whenever this server is the leader. muster reports
+   * such operators, but never disables them.
+   */
   join(own: LocalControlPlane): void
   stop(): Promise<void>
 }

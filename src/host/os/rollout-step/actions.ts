@@ -1,6 +1,7 @@
 /**
  * Performs the actions of this machine's rollout step, such as stage, drain, reboot and confirm. An action may be
- * interrupted at any point. The core requests it again until the reported status shows that it is done.
+ * interrupted at any point. The state machine in src/core repeats the request until the reported status shows that it
+ * is done.
  */
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -98,7 +99,7 @@ export class RolloutStepActions {
         await this.#reboot(step.attempt, status)
         return
       case 'confirm':
-        // The trial boot is already over, so there is nothing to confirm. If it failed, the core requests a reboot.
+        // There is nothing to confirm if the trial boot of this upgrade attempt has already succeeded or failed.
         if (turn.kind !== 'trial' || turn.attempt !== step.attempt) return
         await engine.confirm(step.attempt)
         await this.#record.move(turn, { kind: 'up', attempt: step.attempt, bootId: null, undoes: null })
@@ -114,12 +115,17 @@ export class RolloutStepActions {
     }
   }
 
-  /** Keeps the image's embedded cloud-config once the image has passed its trial boot and is also set to boot next. */
+  /**
+   * Saves the cloud-config embedded in the running image, once the image has passed its trial boot and is the default.
+   */
   #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
     if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }
 
-  /** Stages the image ahead of the rollout step. If staging would change the next boot, only downloads the image. */
+  /**
+   * Writes the new image to a slot before it is this machine's turn to reboot. On systems where writing the image also
+   * selects it for the next boot, only downloads the image.
+   */
   async #stage(number: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
     const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
@@ -150,10 +156,11 @@ export class RolloutStepActions {
     const { image } = this.#record
     if (image?.number !== number)
       throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
-    // Staging may download gigabytes, so stage before the drain if staging can be undone without a reboot.
+    // Install the image before the drain, so that the node does not sit drained during a long download. The exception
+    // is a system on which undoing the installation would need a reboot.
     const isEarly = stageArms && !rollbackReboots
     if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
-    // Make all other boot changes after the drain, so that a failed drain leaves the current image as the default.
+    // Drain before the remaining boot loader changes, so that a failed drain leaves the current image as the default.
     if (!(await this.#drain(attempt, ordered))) return
     if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
@@ -185,7 +192,8 @@ export class RolloutStepActions {
   async #prepareRollback(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
     const { reversible } = status
     if (reversible === null) return await this.#refuse(attempt, 'has no previous OS image to roll back to')
-    // If the image broke the other machines too, no replacement pod gets ready, and disruption budgets block the drain.
+    // If the running image breaks pods, roll back even if the drain times out. The other machines may be broken too, in
+    // which case no replacement pod becomes ready and disruption budgets would block the drain forever.
     if (!(await this.#drain(attempt, ordered, this.#options.isBroken?.()))) return
     if (!this.#options.engine.declares.rollbackReboots) {
       await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt: reversible })
@@ -230,8 +238,8 @@ export class RolloutStepActions {
   }
 
   /**
-   * Uncordons the node and cancels the pending trial boot, even if uncordoning fails. The pending trial boot
-   * may be the reason why the API server is down.
+   * Uncordons the node and cancels the scheduled trial boot. The trial boot is cancelled even if uncordoning fails,
+   * because the scheduled upgrade may be the reason why the API server is down.
    */
   async #withdraw(): Promise<void> {
     try {
@@ -261,7 +269,7 @@ export class RolloutStepActions {
       log('info', 'slots.disarmed', { attempt })
     } else if (turn.kind === 'staging' || turn.kind === 'ready')
       await this.#record.move(turn, withdrawn(turn))
-    // The reboot was already requested and may still happen, so the step cannot be recorded as withdrawn.
+    // Do not record the rollout step as cancelled, because the reboot was already requested and may still happen.
     else if (turn.kind === 'down') await this.#record.move(turn, { ...turn, kind: 'up' })
   }
 
@@ -284,7 +292,10 @@ export class RolloutStepActions {
       await this.#rebooter.order(attempt, rollbackReboots)
   }
 
-  /** Marks the trial boot as failed and selects the previous image. Returns false if this attempt is not on trial. */
+  /**
+   * Marks the trial boot as failed, and selects the previous image for the next boot. Returns false if the machine is
+   * not in the trial boot of this upgrade attempt.
+   */
   async #failTrial(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
     const { engine, log } = this.#options
     const { turn } = this.#record

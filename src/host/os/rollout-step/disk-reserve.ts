@@ -6,7 +6,10 @@ import { randomBytes } from 'node:crypto'
 import { open, rm } from 'node:fs/promises'
 import type { SlotStatus } from '../slot-engine.ts'
 
-/** The size of the reserve. Once released, it must also absorb Kubernetes' writes until an operator frees space. */
+/**
+ * The disk space reserved during a trial boot. If the disk fills up, this space is released, and must be enough for the
+ * writes of both muster and Kubernetes until an operator frees more.
+ */
 export const RESERVE_BYTES = 32 * 1024 * 1024
 const CHUNK_BYTES = 1024 * 1024
 
@@ -20,13 +23,13 @@ export class DiskReserve {
     this.#bytes = bytes
   }
 
-  /** Holds the reserve from when a trial boot is scheduled until the trial is over. Never throws. */
+  /** Reserves disk space when a trial boot is scheduled, and frees it when the trial is over. Never throws. */
   async follow({ trial }: Pick<SlotStatus, 'trial'>, isLeaving: boolean): Promise<void> {
     const isWanted = trial !== null || isLeaving
     if (isWanted === this.#isKept) return
     this.#isKept = isWanted
     if (!isWanted) await this.#free()
-    // Allocate only before the reboot, because a system already on trial may need all its free space.
+    // Reserve the space only before the reboot, because a new image that is already running may need all free space.
     else if (trial?.isBooted === false) await this.#take().catch(() => this.#free())
   }
 

@@ -1,4 +1,4 @@
-/** Derives the OS status that is reported to the core from the slot status and the state of the rollout step. */
+/** Derives this machine's reported OS upgrade status from the state of its slots and of its rollout step. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
 import type { RolloutStepMemory, RolloutStepState } from './rollout-step.ts'
@@ -11,7 +11,10 @@ export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageT
   return { digest: here.digest, version: here.version, path: null, size: null, ref: null }
 }
 
-/** Returns the number of the rollout whose image is staged, or null. A failed trial boot uses up the staged image. */
+/**
+ * Returns the number of the rollout whose image is staged, or null. An image that has failed its trial boot no longer
+ * counts as staged.
+ */
 export function stagedIn(
   { staged, trial }: SlotStatus,
   image: RolloutStepMemory['image'],
@@ -21,7 +24,7 @@ export function stagedIn(
   return staged?.digest === image.digest || trial?.digest === image.digest ? image.number : null
 }
 
-/** Returns the attempt for which the machine is drained and ready to reboot, or null. */
+/** Returns the number of the upgrade or rollback attempt for which the machine is drained and may reboot, or null. */
 export function drainedFor(
   turn: RolloutStepState,
   { trial }: SlotStatus,
@@ -39,7 +42,7 @@ export function armedIn(
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
-  // The daemon may have stopped during staging, after the update tool had already changed the next boot.
+  // Also check the slot that boots next, because the update tool may have changed it before staging was interrupted.
   return turn.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? turn.attempt : null
 }
 

@@ -1,8 +1,7 @@
 /**
- * Handles a daemon that rejects its configuration or state during a trial boot, when nothing else would roll back.
- * Until the health deadline the service keeps restarting, because the error may still be fixed. Then the machine rolls
- * back and reboots. This needs no disruption lock: a server whose daemon has not started in this boot signs nothing and
- * runs no datastore, so no quorum depends on it.
+ * Rolls back a new OS image in which the daemon cannot start because it rejects its configuration or state. The service
+ * keeps restarting until the health deadline, in case the error is fixed, and then the machine rolls back and reboots.
+ * The reboot needs no disruption lock, because a server whose daemon has not started since boot is part of no quorum.
  */
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { uptime } from 'node:os'
@@ -20,7 +19,10 @@ const STARTED_MARKER = 'run/muster.begun'
 const RETRY_MS = 10_000
 const AUTO = { slots: 'auto', exec: null, talosNode: null } as const
 
-/** Records that the daemon started in this boot. Errors are ignored: a non-root daemon cannot reboot anyway. */
+/**
+ * Records that the daemon has started in this boot, so that a later failed start does not roll back the OS. Write
+ * errors are ignored, because a daemon that lacks root privileges could not reboot the machine anyway.
+ */
 export function noteStarted(root: string): void {
   try {
     mkdirSync(dirname(join(root, STARTED_MARKER)), { recursive: true })
@@ -47,7 +49,10 @@ export interface FailedStart {
   readonly againMs?: number
 }
 
-/** Returns the context for a rollback, or null if muster was started manually or already started once in this boot. */
+/**
+ * Returns what is needed to roll back the OS after the daemon failed to start. Returns null, which prevents the
+ * rollback, if muster was started manually or has already started successfully in this boot.
+ */
 function rollbackContext(env: Environment, stateDirectory: string, root: string): FailedStart | null {
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
   if (!isService || existsSync(join(root, STARTED_MARKER))) return null

@@ -16,23 +16,23 @@ const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string()
 
 const rolloutSchema = z.strictObject({
   staged: z.strictObject({ number: z.number().int(), digest: z.string() }).nullable(),
-  /** The attempt for which the node was drained. `isBack` means a rollback, which boots without a trial. */
+  /** The upgrade attempt for which the node was drained. `isBack` is true if the attempt is a rollback. */
   emptied: inBootSchema.extend({ isBack: z.boolean().default(false) }).nullable(),
   isEmpty: z.boolean(),
   rebooted: inBootSchema.nullable().catch(null),
   givenUp: inBootSchema.nullable().default(null),
-  /** The last attempt that failed before its trial boot. */
+  /** The last upgrade attempt that failed before the machine rebooted into the new image. */
   refused: z.strictObject({ attempt: attemptSchema, reason: z.string() }).nullable().default(null),
-  /** The attempt that was cancelled. It does not count as failed, although its image is not running. */
+  /** The upgrade attempt that was cancelled, recorded so that running the old image is not mistaken for a failure. */
   takenBack: attemptSchema.nullable().default(null),
-  /** The attempt being staged, on systems where staging also changes the next boot. */
+  /** The upgrade attempt whose image is being installed, on systems where installing also selects the next boot. */
   staging: inBootSchema.optional(),
 })
 type Rollout = z.infer<typeof rolloutSchema>
 
 const secondTrySchema = z.object({
   digest: z.string(),
-  /** The last attempt during whose trial boot muster started. */
+  /** The last upgrade attempt in which the new image booted far enough for muster to start. */
   ran: attemptSchema.nullable(),
   again: attemptSchema.nullable(),
 })
@@ -41,7 +41,10 @@ type SecondTry = z.infer<typeof secondTrySchema>
 const ROLLOUT = 'rollout.json'
 const SECOND_TRY = 'second-try'
 
-/** Loads the saved state. An unreadable file counts as empty, because every action also checks the slots. */
+/**
+ * Loads the saved state of the rollout step. An unreadable file counts as empty, which is safe because every action
+ * also checks the actual state of the OS slots.
+ */
 export async function readRolloutStep(directory: string): Promise<RolloutStepMemory> {
   const rollout = await readAs(rolloutSchema, join(directory, ROLLOUT))
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
@@ -60,8 +63,8 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * Saves the state, writing rollout.json first, so that a power cut between the two writes only repeats the step. In the
- * opposite order, the first trial's reboot would be mistaken for the second trial's reboot.
+ * Saves the state of the rollout step to rollout.json and then to `second-try`. In this order, a power cut between the
+ * writes only repeats the step. In the opposite order, a retried trial boot would seem to have rebooted already.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
@@ -79,7 +82,7 @@ const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
   ...encodeState(turn),
 })
 
-/** Converts a state to rollout.json fields. Every release reads a null boot ID as "in an earlier boot". */
+/** Converts a rollout step's state to the fields of rollout.json, where a null boot ID means "in an earlier boot". */
 function encodeState(turn: RolloutStepState): Partial<Done> {
   if (turn.kind === 'idle') return {}
   const { attempt } = turn
@@ -133,7 +136,8 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // If the update tool reboots on rollback, older releases record the undone attempt only then. Default to 0.
+    // `takenBack` defaults to 0, because older muster releases write it only at the reboot if the update tool itself
+    // reboots for a rollback.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -55,7 +55,7 @@ export type RolloutStepState =
   | (InBoot & Directed & { readonly kind: 'up' })
   /** The trial boot will be retried, because a power cut may have caused its failure. */
   | (Attempted & { readonly kind: 'again'; readonly digest: string })
-  /** The step was cancelled. It does not count as failed, although its image is not running. */
+  /** The rollout step was cancelled, so running the old image does not mean that the new image failed. */
   | (Attempted & { readonly kind: 'withdrawn' })
   | (Attempted & { readonly kind: 'refused'; readonly reason: string })
   | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
@@ -88,8 +88,8 @@ export interface RolloutStepMemory {
 }
 
 /**
- * The states that take effect only after fsync, because the next boot relies on them. Other states take effect even if
- * they cannot be saved, because the image to roll back may have filled the disk.
+ * The states that are entered only after they have been flushed to disk, because the next boot relies on them. All
+ * other states are entered even if saving fails, so that a bad image that fills the disk can still be rolled back.
  */
 const DURABLE_STATES: ReadonlySet<RolloutStepState['kind']> = new Set([
   'staging',
@@ -180,9 +180,9 @@ function onTrial(turn: RolloutStepState, { attempt, digest, triesLeft }: Trial):
   return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
 }
 
-/** Returns whether the fallback belongs to the latest rollout step, or to a later step that was never recorded. */
+/** Whether a fallback to the old OS image belongs to the latest rollout step, or to a later step that was not saved. */
 function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
-  // A step that began in this boot has no outcome yet, so the fallback belongs to an earlier trial boot.
+  // A rollout step that began in this boot has not rebooted yet, so it cannot have caused the fallback.
   if ('bootId' in turn && turn.bootId === bootId) return false
   if (turn.kind === 'idle' || attempt > turn.attempt) return true
   const isOver = turn.kind === 'again' || turn.kind === 'withdrawn' || turn.kind === 'refused'
@@ -190,8 +190,9 @@ function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: st
 }
 
 /**
- * Returns whether a failed trial boot may be retried. The boot loader cannot tell a power cut from a crash, so an image
- * in which muster ran without rejecting it gets one more trial, which needs the servers' permission again.
+ * Returns whether a failed trial boot may be retried. If muster started in the new image and did not reject it, the
+ * cause may have been a power cut, which the boot loader cannot tell from a crash. The retry needs the servers'
+ * permission to reboot again.
  */
 function mayRepeat(turn: RolloutStepState, { attempt, reason }: Fallback): boolean {
   if (reason === 'unhealthy' || reason === 'unreadable') return false
@@ -204,7 +205,10 @@ function mayRepeat(turn: RolloutStepState, { attempt, reason }: Fallback): boole
 const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
-/** Returns the state of a cancelled step. For a rollback it names the undone attempt, so that it is not a failure. */
+/**
+ * Returns the state of a cancelled rollout step. If the step was a rollback, the state refers to the upgrade attempt
+ * that was being undone, so that this upgrade is not reported as failed.
+ */
 export const withdrawn = (
   turn: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
 ): RolloutStepState & { kind: 'withdrawn' } => ({
@@ -212,7 +216,7 @@ export const withdrawn = (
   attempt: ('undoes' in turn ? turn.undoes : null) ?? turn.attempt,
 })
 
-/** Returns the next state when the slots report neither a running trial boot nor a new fallback. */
+/** Returns the next state of the rollout step when no trial boot is running and none has just failed. */
 function afterBoot(turn: RolloutStepState, bootId: string | null): RolloutStepState {
   switch (turn.kind) {
     case 'staging':

@@ -109,7 +109,7 @@ const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
 
 /** The timeout of the check. The first start of muster from a new image can be slow on an SD card. */
 const CHECK_MS = 5 * 60_000
-/** The maximum number of characters of program output to quote. The message puts the fix before that output. */
+/** The maximum number of characters of program output that an error message quotes. */
 const DETAIL_MAX = 200
 
 export interface StagedImageCheckOptions {

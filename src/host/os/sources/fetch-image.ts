@@ -81,7 +81,7 @@ async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: Fet
   const { digest, size, source } = imageFor(target, arch)
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
   return await ensure(
-    // A container source has no URL here. Peers supply the file system image that one machine built from it.
+    // An image built from a container has no URL, and is downloaded from the peers that have the built image.
     { sha256: digest, size, url: isUrl(source) ? source : null, name: target.version ?? 'image' },
     { signal, ...(progress === undefined ? {} : { progress }) },
   )

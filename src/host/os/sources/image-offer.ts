@@ -54,7 +54,7 @@ const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([
   'transactional-update',
   'exec',
 ])
-/** The slot kinds whose update tool can also install a container image from an archive file. */
+/** The update mechanisms that can also install a container image from an archive file. */
 const BY_ARCHIVE: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairos-agent'])
 const IMAGES_MAX = 8
 
@@ -143,7 +143,7 @@ const needsRegistry = (kind: SlotKind): SlotError =>
     'set up a registry at the site, and name it in the tool’s own settings',
   )
 
-/** The slot kinds whose update tool installs a file in its own format, such as a RAUC bundle. */
+/** The update mechanisms that install a file in their own format, such as a RAUC bundle. */
 const BY_FILE: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
 
 /** Rejects an unsupported or unsigned file before the user uploads gigabytes of data. */
@@ -337,7 +337,7 @@ export function referenceFor(kind: SlotKind, source: string): string {
   const bare = source.replace(/^docker:\/\//, '')
   if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null)
     throw unsupportedSource(kind, source)
-  // Drop the tag, because the tools do not handle TAG@DIGEST, except those that read the version from the tag.
+  // Reduce NAME:TAG@DIGEST to NAME@DIGEST, because most update tools do not accept both a tag and a digest.
   const pinned = bare.replace(/:[\w.-]+@/, '@')
   switch (kind) {
     case 'rpm-ostree':

@@ -1,11 +1,14 @@
-/** Tracks the images to retain for peers: the current rollout's, and those prepared here, which have no origin URL. */
+/**
+ * Tracks the OS images that this machine keeps for its peers: the images of the current rollout, and images prepared on
+ * this machine, which cannot be downloaded from any URL.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 
 const OFFERED_MAX = 16
-/** Keep the latest prepared upgrade, and the one before in case the user retries it. Each takes gigabytes. */
+/** The number of prepared upgrades whose images (gigabytes each) are kept: the latest, and one more for a retry. */
 const OFFERS_KEPT = 2
 
 const keptSchema = z.strictObject({
@@ -21,7 +24,7 @@ export class KeptImages {
   constructor(path: string, keep: (sha256s: readonly string[]) => void) {
     this.#path = path
     this.#keep = keep
-    // An unreadable file counts as empty, because the core names its images again.
+    // An unreadable list of kept images counts as empty, because a running rollout registers its images again.
     this.#kept = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
     this.#notify()
   }

@@ -29,7 +29,10 @@ export type UploadPiece = z.infer<typeof uploadPieceSchema>
 /** The response to an upload request. `bytes` is the number of bytes of the file received so far. */
 export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().min(0) }))
 
-/** The response to a chunk's block IDs (downloads/blocks/blocks.ts). A chunk with no missing blocks is now stored. */
+/**
+ * The daemon's response when the client sends the block IDs of an upload chunk (downloads/blocks/blocks.ts). If the
+ * daemon already has all the blocks, it stores the chunk without an upload.
+ */
 export const comparedSchema = z.object({
   bytes: z.number().int().min(0),
   /** The base64 bitmap of missing blocks, or null if the machine has no images to compare with. */

@@ -65,7 +65,7 @@ export class Uploads {
     this.#options = options
     this.#parts = parts
     this.#record = join(options.directory, 'uploads.json')
-    // An unreadable file counts as empty, so all partial uploads are then deleted.
+    // If uploads.json is unreadable, start with an empty list, which causes all partial uploads to be deleted.
     this.#uploads = readJsonFile(this.#record, z.array(uploadSchema).max(UPLOADS_MAX)) ?? []
   }
 
@@ -107,7 +107,8 @@ export class Uploads {
       const piece = await unpacked(packed)
       if (only === 'lacking') {
         const compared = this.#compared.get(sha256)
-        // A daemon restart loses the block comparison. Reporting no progress makes the client compare again.
+        // After a restart, the daemon no longer knows which blocks of this chunk it requested. Report no progress, so
+        // that the client sends the chunk's block IDs again.
         if (compared?.offset !== offset) return part.bytes
         if (!compared.piece.fill(piece) || !compared.piece.isWhole)
           throw refused('the uploaded blocks are not the blocks that the machine requested')

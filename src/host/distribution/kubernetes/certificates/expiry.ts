@@ -1,4 +1,4 @@
-/** Checks when k3s and k0s certificates expire. They last a year and renew only at startup, so they expire together. */
+/** Checks when the certificates of k3s and k0s expire. They last a year, and are renewed only at startup. */
 import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
@@ -14,10 +14,13 @@ const DAY_MS = 24 * HOUR_MS
 /** How long before expiry muster warns. k3s renews certificates only in their last 120 days (older releases: 90). */
 const WARN_BEFORE_MS = 60 * DAY_MS
 
-/** The earliest plausible time. Without an RTC, a machine boots in 1970 or 2000; systemd's build date is later. */
+/**
+ * The earliest plausible time. An earlier time means that the clock is unset, because a machine without an RTC boots in
+ * 1970 or 2000. A clock that systemd has advanced to its own build date is accepted.
+ */
 const EARLIEST = Date.UTC(2022, 0, 1)
 
-/** Throws if the clock is unset. A ten-year CA created in 2000 would expire once the clock is set, and never renew. */
+/** Throws if the clock is unset, because a ten-year CA dated 2000 would expire as soon as the clock is corrected. */
 export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   if (now >= EARLIEST) return
   throw new DatastoreError({
@@ -28,7 +31,10 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   })
 }
 
-/** One certificate per role that is renewed at startup with all the others. k0s workers renew theirs while running. */
+/**
+ * The certificate to monitor for each role. One is enough, because all certificates are renewed together at startup.
+ * k0s agents need no monitoring, because they renew their certificates while running.
+ */
 const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
   k3s: { server: 'server/tls/client-admin.crt', agent: 'agent/client-kubelet.crt' },
   k0s: { server: 'pki/admin.crt', agent: null },

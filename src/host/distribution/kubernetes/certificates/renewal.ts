@@ -36,7 +36,7 @@ export interface RenewalOptions {
 
 export class CertificateRenewal {
   readonly #options: RenewalOptions
-  /** The certificate that caused the last restart. If it is unchanged, another restart would not help. */
+  /** The expiring certificate that caused the last restart. muster does not restart twice for the same certificate. */
   #before: string | null = null
 
   constructor(options: RenewalOptions) {

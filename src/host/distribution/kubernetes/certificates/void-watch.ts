@@ -7,14 +7,17 @@
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { isOutsideValidity, readCertificate } from './expiry.ts'
 
-/** The minimum time between restarts. A server with a wrong clock issues invalid certificates at every agent start. */
+/**
+ * The minimum time between restarts for invalid certificates. Without this pause, an agent would restart in a loop if
+ * the server that issues its certificates has a wrong clock.
+ */
 const PAUSE_MS = 10 * 60_000
 
 type Program = Pick<KubernetesOrder, 'kind' | 'role'>
 
 export class InvalidCertificateWatch {
   readonly #data: string
-  /** The certificate that was already invalid at the last start. Another restart would not help to renew it. */
+  /** The certificate, if it was already invalid at the last start and so is no reason for another restart. */
   #invalidAtStart: string | null = null
   #restartedAt = Number.NEGATIVE_INFINITY
 

@@ -9,8 +9,9 @@ export interface CidrOverlap {
 }
 
 /**
- * Returns the first overlap with a local interface or a server, to which there may be no route yet. An existing cluster
- * cannot change its CIDRs, so a wider network (from DHCP or a VPN) is then accepted: pod routes are more specific.
+ * Returns the first local network or server address that overlaps the pod or service CIDRs. Once the cluster exists and
+ * cannot change its CIDRs, a network that is wider than the CIDR (from DHCP or a VPN) is accepted, because the more
+ * specific pod routes take precedence.
  */
 export function findCidrOverlap(
   ranges: Readonly<Record<CidrOverlap['flag'], readonly string[]>>,

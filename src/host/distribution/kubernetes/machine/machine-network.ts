@@ -25,8 +25,8 @@ export interface MachineNetwork {
 }
 
 /**
- * Reads the local network setup. If all other servers are at other sites (`isAway`), a private LAN address is not
- * advertised: it may belong to another host at those sites, whose traffic the nodes would capture.
+ * Reads the local network setup. If all other servers are at other sites (`isAway`), a private LAN address is not used
+ * as the node's external IP. A host at those sites may have the same address, and the nodes would capture its traffic.
  */
 export function readMachineNetwork(address: string, isAway = false): MachineNetwork {
   const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), isTunnelDevice)

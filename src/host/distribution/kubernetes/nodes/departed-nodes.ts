@@ -41,7 +41,7 @@ export class DepartedNodes {
     clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Use `members`, because the plan keeps a departing server in `servers` until its removal is complete.
+    // Check `order.members` rather than `order.servers`, which lists a departing server until its removal is complete.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
     for (const names of [this.#forgotten, this.#leaving])

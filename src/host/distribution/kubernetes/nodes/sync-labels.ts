@@ -24,7 +24,7 @@ export async function syncLabelsAndTaints(
 ): Promise<string[]> {
   const changed: string[] = []
   for (const node of nodes) {
-    // Also consult the plan, because a new Node has no role label yet.
+    // Also check the plan's list of servers, because a new Node has no role label yet.
     const isServer = node.isServer || order.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
     const patch = labelPatch(node, labelsAndTaintsFor(order.settings.rules, node.name, role))
@@ -74,7 +74,8 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // muster sets both flags in config.yaml, so --node-ip shows that the annotation includes that file's flags.
+  // A missing --node-external-ip is meaningful only if k3s' annotation includes the flags from config.yaml. The
+  // presence of --node-ip proves that, because muster sets it in the same file.
   return (
     EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
   )

@@ -1,7 +1,7 @@
 /**
- * Tracks an unfinished bootstrap with a flag file, which exists until the datastore is first reported healthy. Until
- * then no plan has recorded the datastore and no server has joined it, so the bootstrap may start over (rule 4). The
- * local plan cannot prove this, as it may be outdated after a power cut. Data without the file counts as finished.
+ * Tracks an unfinished bootstrap with a flag file, which exists until the datastore is first reported healthy. While
+ * the file exists, no other server relies on the datastore, so the bootstrap may start over (rule 4). A file is needed
+ * because this machine's copy of the plan may be outdated after a power cut.
  */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'

@@ -48,7 +48,7 @@ export function kubernetesExitProblem(
     case 'token-mismatch':
       return tokenMismatch(kind, cluster)
     case 'token-refused':
-      // The first rejection is not reported, because during a rotation the next start tries the other token.
+      // Do not report the first rejection, because during a token rotation muster alternates the old and new token.
       return failures < FAILURES_SHOWN ? null : tokenRefused(kind, text)
     case 'node-password':
       return nodePassword(kind, name)
@@ -62,7 +62,7 @@ export function kubernetesExitProblem(
     case 'interface-missing':
       return interfaceMissing(kind, text)
     case 'former-address':
-      // muster corrects the address while k3s runs, so the next start succeeds.
+      // Do not report the first such exit, because muster corrects the Node's outdated IP in time for the next start.
       return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)

@@ -1,4 +1,4 @@
-/** Scans the log of a running k3s or k0s for errors. A node that the servers reject only logs that and retries. */
+/** Scans the log of a running k3s or k0s for errors that do not make it exit, such as being rejected by the servers. */
 
 import type { ExitCause, ExitReason } from '../../service/exit-reason.ts'
 import type { Service } from '../../service/service.ts'

@@ -4,7 +4,7 @@ import type { LastStart } from '../start/last-start.ts'
 import { ownArchitecture } from './elf.ts'
 
 export interface NamedArtefacts {
-  /** SHA-256 of the program for this architecture. */
+  /** The SHA-256 of the k3s or k0s binary for this machine's architecture. */
   readonly own: string | null
   /** The SHA-256 of every binary and image archive in the settings, including other architectures. */
   readonly all: readonly string[]
@@ -18,7 +18,10 @@ export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArt
   }
 }
 
-/** Returns the checksums of configured and running files, and of the previous binary and images for a rollback. */
+/**
+ * Returns the checksums of the downloads to keep: the files that the settings list, the files in use, and the previous
+ * binary and images, which a rollback needs.
+ */
 export function keptArtefacts(named: readonly KubernetesSettings[], started: LastStart | null): string[] {
   const ran = started === null ? [] : [...started.artefacts, ...started.before]
   const manifests = named.flatMap(manifestsOf).map(({ sha256 }) => sha256)
@@ -27,7 +30,10 @@ export function keptArtefacts(named: readonly KubernetesSettings[], started: Las
   ].sort()
 }
 
-/** Returns the file checksums to record for a start. `supplied` is that of a k3s which the settings do not list. */
+/**
+ * Returns the checksums of the binaries and images to record when k3s or k0s starts. `supplied` is the checksum of a
+ * k3s binary that muster obtained automatically because the settings list none.
+ */
 export function artefactsToNote(
   settings: KubernetesSettings,
   last: LastStart | null,

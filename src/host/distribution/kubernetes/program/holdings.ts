@@ -8,15 +8,17 @@ import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
 const holdingRequestSchema = z.object({
   arch: programRequestSchema.shape.arch,
-  /** The wanted k3s version. Null asks which version the machine runs if the settings specify none. */
+  /** The k3s version that the requester needs. Null asks for the version that the responder runs by default. */
   version: programRequestSchema.shape.version,
-  /** Whether the requester's download is failing, so that a server of another architecture should download it. */
+  /**
+   * Whether the requester cannot download k3s. A server of another architecture then downloads it for the requester.
+   */
   isStuck: z.boolean(),
 })
 export type HoldingRequest = z.infer<typeof holdingRequestSchema>
 
 const holdingSchema = z.object({
-  /** The k3s version that the machine has. A specifically requested version must also match the architecture. */
+  /** The k3s version that the responder has. For a requested version, only the requested architecture counts. */
   has: z.string().max(128).nullable(),
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),
@@ -35,7 +37,10 @@ export interface Holder {
   readonly holding: Holding | null
 }
 
-/** Asks all servers, and with `members` also all live agents, which k3s they have. The leader is listed first. */
+/**
+ * Asks the servers which k3s version they have. If `whom` is `members`, the reachable agents are asked too. The
+ * leader's response comes first.
+ */
 export type AskHoldings = (
   request: HoldingRequest,
   whom: 'servers' | 'members',

@@ -39,9 +39,9 @@ export interface SupplyOptions {
   bundled(): readonly { readonly version: string; readonly arch: string | null; readonly sha256: string }[]
 }
 
-/** How long to wait for other machines to report their k3s version. Live machines get the plan within seconds. */
+/** How long to wait for other machines to report their k3s version. Reachable machines need only seconds. */
 const RESPONSE_WAIT_MS = 30_000
-/** How long one attempt waits for the background download. The next attempt checks the other sources again. */
+/** How long to wait for the background download of k3s before checking the other sources of the binary again. */
 const ATTEMPT_MS = 2_000
 /** How long the local k3s version is cached. Many machines may ask at once, and each check runs the binary. */
 const VERSION_CACHE_MS = 2_000
@@ -78,8 +78,8 @@ export class K3sSupply {
   }
 
   /**
-   * Makes one attempt to obtain k3s; a download continues in the background. `localError` says why the local binary is
-   * unusable. It also throws a DatastoreError while a download is making normal progress.
+   * Makes one attempt to obtain k3s. `localError` says why the local binary is unusable. Throws a DatastoreError until
+   * the binary is available, even while a background download is making normal progress.
    */
   async find(
     named: PinnedVersion,
@@ -113,7 +113,10 @@ export class K3sSupply {
     return program
   }
 
-  /** Returns true once if the k3s version was chosen before the datastore existed, and the datastore now exists. */
+  /**
+   * Whether the k3s version must be chosen again, because this machine chose it before the cluster was bootstrapped and
+   * the servers may run another version. Returns true only once.
+   */
   mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
     if (!this.#choseEarly || clusterId === null) return false
     this.#choseEarly = false
@@ -147,7 +150,7 @@ export class K3sSupply {
       const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
       return { ...NO_HOLDING, has: isHere ? version : null, sha256 }
     }
-    // Other machines can make this server download only the cluster's own k3s version.
+    // Download on behalf of another machine only if it requests a k3s version that this cluster uses.
     const isOfCluster = [...named, unpinned, chose].includes(version) && k3sVersion(version) !== null
     const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
     return { ...NO_HOLDING, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
@@ -169,7 +172,7 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // Reuse the version that last ran, so that a machine without default-version.json can start while others are off.
+    // No default version is recorded, so reuse the k3s version that last ran. That works even if all peers are off.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const isBootstrapping = order.clusterId === null && order.role === 'server'
@@ -192,7 +195,8 @@ export class K3sSupply {
   /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
   #testedVersion(others: readonly Holder[], search: Search): string | null {
     const { version } = this.#options.source.tested
-    // An operator who installed another k3s on an agent probably wants that version, and k3s cannot be downgraded.
+    // Refuse to choose if an agent has a different k3s version. The operator probably wants that version, and a wrong
+    // choice may be permanent because k3s cannot be downgraded.
     for (const { name, holding } of others)
       if (holding?.has != null && holding.has !== version) throw onlyAgentHas(name, holding.has)
     return search.version !== null || haveAllResponded(others) || hasWaited(search) ? version : null

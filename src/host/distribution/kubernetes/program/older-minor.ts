@@ -19,7 +19,8 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // If the settings are unchanged, an older binary comes from an OS rollback, which has its own check.
+  // Skip this downgrade check if the settings are unchanged. An older binary then comes from an OS rollback, which is
+  // checked separately.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
@@ -35,8 +36,8 @@ export function unlessOlderMinor(
  * Prevents a downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The machine
  * runs its previous version if it can obtain it, and otherwise does not start Kubernetes.
  *
- * The refusal is stored in a file, because a failed repair upgrade can return to the same image, which would then look
- * like an ordinary rollback.
+ * The rejected version is recorded in a file. Otherwise, if a later OS upgrade failed and returned to the same old
+ * image, that boot would look like an ordinary rollback and the older version would be allowed.
  */
 export class FallbackGuard {
   /** Whether an older binary was rejected, so that the previously running version must be fetched. */
@@ -51,14 +52,17 @@ export class FallbackGuard {
     this.#isStandIn = isStandIn
   }
 
-  /** Returns null if the OS image's binary (`own`) may run, or else the previous version (`ran`) or a problem. */
+  /**
+   * Decides whether the k3s or k0s binary of the OS image (`own`) may run, and returns null if so. Otherwise returns
+   * the binary that ran before (`ran`), or a problem if that binary is unavailable.
+   */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own
     if (program === null || !isStepBack(last.k3s, program.version)) return null
     const kind = this.#kind
     const note = join(this.#state, `refused-${program.version.replaceAll('/', '-')}`)
     if (!this.#isStandIn && !existsSync(note)) return null
-    // If the file cannot be written, the downgrade is still prevented for this boot.
+    // Ignore a failure to record the rejected version, because the downgrade is still prevented during this boot.
     if (!this.hasRefused) void writeDurably(note, '').catch(() => undefined)
     this.hasRefused = true
     if (ran?.program != null) return ran

@@ -154,7 +154,8 @@ async function sourceOf(
   if (local !== null) {
     const found = await checksums.sha256(local)
     if (found === sha256) return local
-    // Without a URL, the operator supplies the file. Report the local mismatch only if no other machine has the file.
+    // The local binary has the wrong checksum, and there is no download URL. Keep that error for later, because another
+    // machine may still supply the right file.
     if (found !== null && url === null) other = wrongChecksum(kind, local, found, sha256)
   }
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`

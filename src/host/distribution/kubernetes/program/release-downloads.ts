@@ -9,9 +9,12 @@ import type { OriginOptions } from '../../../downloads/origin.ts'
 import { ownArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
-/** A download is cancelled after this long without a request. Callers poll often, but may block on dead servers. */
+/**
+ * A download is cancelled if no caller has asked for it for this long. Callers normally ask much more often, but can be
+ * delayed by requests to unreachable servers.
+ */
 const LEASE_MS = 60_000
-/** The retry delay after failing to fetch a release's checksum file. Binaries use the content store's backoff. */
+/** The delay before retrying a failed download of a k3s release's checksum file. */
 const RETRY_MS = 30_000
 
 export interface ReleaseDownload {
@@ -56,7 +59,7 @@ export class ReleaseDownloads {
     return download
   }
 
-  /** Returns a download's state without starting it or extending its lease. */
+  /** Returns a download's state, without starting the download or postponing its idle timeout. */
   peek(file: ReleaseFile): Readonly<ReleaseDownload> | null {
     return this.#tasks.get(keyOf(file))?.download ?? null
   }
@@ -101,7 +104,7 @@ export class ReleaseDownloads {
       signal,
       progress: ({ problem }) => {
         download.fault = problem
-        // The store runs only two downloads at once, so a failing download for another architecture gives up its slot.
+        // Cancel a failing download for another architecture, because only two downloads can run at the same time.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })

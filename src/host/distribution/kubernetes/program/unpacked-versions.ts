@@ -11,16 +11,18 @@ import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durab
 import { filesIn, isBlank } from '../power-cut/torn-files.ts'
 
 const UNPACKED = /^[0-9a-f]{64}$/
-/** k3s' links to the last two versions. */
+/** The names of the symlinks with which k3s points to the last two versions that it extracted. */
 const LINKS = ['current', 'previous']
 
 /**
- * Extracts k3s in advance while this machine waits to join. This is skipped if k3s has run before, because it would
- * change the running version's links. k3s locks the directory, and repeats a failed extraction at startup.
+ * Makes k3s extract its embedded binaries while this machine waits to join, which shortens the first start. Does
+ * nothing if k3s has run before, because extracting would change the running version's symlinks. Errors are harmless,
+ * because k3s locks the directory and repeats a failed extraction at startup.
  */
 export async function unpackAhead(program: string, data: string, signal: AbortSignal): Promise<void> {
   if (existsSync(join(data, 'data'))) return
-  // k3s extracts itself first, and then `ctr` rejects the flag. The flag is needed as old releases lack K3S_DATA_DIR.
+  // `k3s ctr` is run only because it makes k3s extract itself, so it does not matter that ctr then rejects --data-dir.
+  // The flag is needed because old k3s releases ignore K3S_DATA_DIR.
   await execa(program, ['ctr', '--data-dir', data], { reject: false, stdio: 'ignore', cancelSignal: signal })
 }
 
@@ -64,7 +66,10 @@ export async function removeTornVersions(data: string): Promise<string[]> {
   return torn
 }
 
-/** Verifies the files against k3s' checksum and link lists. The lists may be truncated, so blank files also fail. */
+/**
+ * Verifies an extracted k3s against its `.sha256sums` and `.links` files. An unlisted file that is empty or all zeros
+ * also fails the check, because a power cut may have truncated the lists too.
+ */
 async function isIntact(bin: string): Promise<boolean> {
   const sums = new Map((await pairsIn(bin, '.sha256sums')).map(([sum, name]) => [join(bin, name), sum]))
   const files = (await filesIn(bin, { recursive: true })).filter((path) => !basename(path).startsWith('.'))

@@ -1,4 +1,7 @@
-/** Records the settings of the last start, to decide whether a restart is needed, since k3s hides its command line. */
+/**
+ * Records the settings with which k3s or k0s was last started, so that muster can tell whether a restart is needed.
+ * They cannot be read from the process, because k3s overwrites its command line.
+ */
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -13,7 +16,7 @@ const startedSchema = z.object({
   /** The node name. It is null in files written by older muster releases. */
   name: z.string().max(63).nullable().default(null),
   revision: z.number().int().min(0),
-  /** The SHA-256 of the restart fingerprint, which covers all settings whose change requires a restart. */
+  /** The SHA-256 of all settings whose change requires a restart of k3s or k0s. */
   digest: z.string().regex(/^[0-9a-f]{64}$/),
   /** The version that the binary reported. Despite its name, this field is also used for k0s. */
   k3s: z.string().max(128),

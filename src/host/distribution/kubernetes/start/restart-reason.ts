@@ -7,7 +7,10 @@ import type { LastStart } from './last-start.ts'
 
 export interface DesiredStart extends StartContext {
   readonly started: Omit<LastStart, 'k3s' | 'artefacts' | 'before'>
-  /** Equivalent settings digests: pinning or unpinning the version that is already running needs no restart. */
+  /**
+   * The hashes that the desired settings would have with and without a pinned k3s or k0s version. They also count as
+   * unchanged settings, so that pinning or unpinning the running version causes no restart.
+   */
   readonly alike: readonly string[]
 }
 
@@ -41,7 +44,8 @@ export function restartReason(
   if (program === null) return null
   if (order.role === 'agent' && isCutOff) return 'its pod network is lost'
   if (started?.revision === order.revision) {
-    // A node that never joined keeps trying the one server that it was started with.
+    // Switching to another server can require a restart, because a node that has never joined only retries the server
+    // that it was started with.
     const isElsewhere = target !== null && started.target !== target && answers(target)
     const isStuck = (order.role === 'agent' || !hasLog) && sinceReadyMs >= OWN_FAILOVER_MS
     return isElsewhere && isStuck ? 'it connects through another server now' : null

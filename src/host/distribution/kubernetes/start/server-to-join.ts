@@ -35,7 +35,7 @@ export class ServerToJoin {
       if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
       return
     }
-    // Wait for the server to respond: a joining node without data would crash, and increase its restart backoff.
+    // Delay the first start until the server to join responds, or k3s or k0s would crash and increase its backoff.
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
@@ -44,7 +44,10 @@ export class ServerToJoin {
     this.#asked = null
   }
 
-  /** Returns a server's address, preferring the one from the `last` start. A ready node probes less often. */
+  /**
+   * Chooses the address of the server to connect through, preferring the address used at the previous start (`last`).
+   * The servers are probed less often while this node is ready.
+   */
   async choose(
     order: KubernetesOrder,
     last: string | null,

@@ -1,7 +1,7 @@
 /**
- * Manages the GRUB variables that count boots. The first two belong to Kairos' boot assessment, in which Kairos' own
- * GRUB configuration falls back after one unconfirmed boot. config/grub.cfg counts trial boots in `muster_tries`, and
- * all other boots in `muster_active` and `muster_passive`.
+ * Manages the GRUB variables that count boots. ENABLE and TENTATIVE belong to Kairos' boot assessment, in which Kairos'
+ * own GRUB configuration falls back after one unconfirmed boot. config/grub.cfg counts trial boots in `muster_tries`,
+ * and all other boots in `muster_active` and `muster_passive`.
  */
 import type { BootedSlot, FallbackTrigger } from './booted-slot.ts'
 import type { GrubEnv } from './grub-env.ts'
@@ -19,7 +19,7 @@ export const ENTRY_RECOVERY = 'recovery'
 /** A new image gets two boot attempts, so that a single power cut does not mark it as failed. */
 const TRIES_MAX = 2
 
-/** Returns the GRUB variables that start a trial boot. Booting alone never resets the attempt counter. */
+/** Returns the GRUB variables that schedule the trial boot of a new image and reset its counter of boot attempts. */
 export const armed = (): Record<string, string | null> => ({
   [ENABLE]: 'yes',
   [TENTATIVE]: null,
@@ -34,7 +34,10 @@ export const settled = (): Record<string, string | null> => ({
   [WHY]: null,
 })
 
-/** Returns the GRUB variables that keep a trial boot unconfirmed. Kairos clears them as soon as userspace starts. */
+/**
+ * Returns the GRUB variables that mark the running image as still on trial. muster has to set them again after the
+ * boot, because Kairos clears them as soon as userspace starts.
+ */
 export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TENTATIVE]: 'yes' })
 
 /** Returns the remaining boot attempts of a new image, or null if GRUB does not count them. */
@@ -81,7 +84,10 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
 
 export const uncounted = (): Record<string, null> => ({ [ACTIVE]: null, [PASSIVE]: null, [STOOD_IN]: null })
 
-/** Returns why GRUB fell back. The grub.cfg of 0.1.0 records an unloadable slot in a variable, not a kernel option. */
+/**
+ * Returns why GRUB booted a fallback slot. The reason normally comes from the kernel command line (`fell`), but the
+ * grub.cfg of muster 0.1.0 reports an unloadable image in a GRUB variable instead.
+ */
 export function fallbackTriggerOf(
   { slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>,
   env: GrubEnv,

@@ -133,8 +133,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Stages an image that is already on disk: in the passive slot, before the running image replaces it, or in the
-   * active slot, if a power cut came before GRUB was set to boot it.
+   * Stages an image by copying it from a slot instead of downloading it. The image is normally in the passive slot. It
+   * is in the active slot if a power cut interrupted an earlier upgrade before GRUB was set to boot the image.
    */
   async #stageFormer(
     { digest, version }: StageTarget,
@@ -154,7 +154,8 @@ export class KairosEngine implements SlotEngine {
         await this.#disk.copy(isInActive ? active : passive, transition)
         await this.#finish({ uuid, digest, version })
       }
-      // If this copy is interrupted, the next call repeats it. Until then, the fallback is the older passive image.
+      // Copy the running image to the passive slot. If that is interrupted, the old passive image remains the fallback
+      // until the next call repeats the copy.
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
     })
   }
@@ -180,7 +181,8 @@ export class KairosEngine implements SlotEngine {
     const uuid = uuidOfDigest(digest)
     const isSame = record.armed?.attempt === attempt
     const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
-    // An earlier call may have moved the image to active.img. A retry after a fallback uses the newly staged copy.
+    // An earlier call may already have moved the image to active.img. If that copy failed to boot and the image has
+    // been staged again, replace active.img with the newly staged copy.
     const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
     const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
@@ -253,8 +255,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Keeps a trial boot unconfirmed, because some systems confirm it as soon as userspace starts. If an upgrade was
-   * interrupted before the images were swapped, clears the boot counters instead.
+   * Marks a running trial boot as unconfirmed again, because some systems confirm every boot as soon as userspace
+   * starts. If the upgrade was interrupted before the new image was in place, clears GRUB's boot counters instead.
    */
   async begin(): Promise<void> {
     const facts = await this.#facts()
@@ -323,8 +325,9 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Replaces the recovery image with the running image, if that is confirmed. GRUB always finds a recovery system,
-   * because the copy is completed and labelled before the rename, and the installer's squashfs is deleted last.
+   * Replaces the recovery image with the running image, provided that the running image has passed its trial boot. A
+   * power cut always leaves a bootable recovery system, because the copy is completed and labelled before it is renamed
+   * into place, and the installer's squashfs is deleted last.
    */
   async renewRecovery(): Promise<boolean> {
     const { record, booted, uuids } = await this.#facts()
@@ -470,7 +473,7 @@ function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly u
   return ended?.displaced?.bootId === bootId ? ended.displaced : null
 }
 
-/** Returns whether the image was rolled back. It may still be running, or have been booted manually. */
+/** Returns whether the last upgrade installed this image and was rolled back, even if the image is running now. */
 const isRolledBack = ({ ended }: SlotRecord, uuid: string): boolean =>
   ended?.how === 'rolled-back' && uuidOfDigest(ended.digest) === uuid
 

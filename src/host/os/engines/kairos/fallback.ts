@@ -1,4 +1,4 @@
-/** Diagnoses a failed trial boot from the slot record and GRUB's variables. */
+/** Diagnoses why a new OS image failed its trial boot, from slots.json and GRUB's variables. */
 import type { Fallback } from '../../slot-engine.ts'
 import { ENTRY_ACTIVE, SAVED_ENTRY, triesLeft, WHY } from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
@@ -14,7 +14,7 @@ export interface BootFacts {
   readonly grubenv: GrubEnv
 }
 
-/** Explains why the new image failed. Returns null if there is no trial boot, or it is pending or still running. */
+/** Explains why the new OS image failed. Returns null if its trial boot has not failed, or none was scheduled. */
 export function fallbackOf({
   record,
   booted,

@@ -1,6 +1,7 @@
 /**
- * Locates this machine's Kairos slots. A recovery system mounts its own partition in place of COS_STATE (immucore:
- * MountRootDagStep), so COS_STATE is then mounted only on demand: `kairos-agent reset` must be able to mount it too.
+ * Locates this machine's Kairos slots, which are on the COS_STATE partition. A recovery system does not mount COS_STATE
+ * (immucore: MountRootDagStep). There, muster mounts the partition only for the duration of each operation, because
+ * `kairos-agent reset` must be able to mount it too.
  */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -25,7 +25,7 @@ export const recordSchema = z.strictObject({
       attempt: attemptSchema,
       digest: imageDigestSchema,
       uuid: uuidSchema,
-      /** The boot in which the trial boot was scheduled. If it is the current boot, the reboot is still pending. */
+      /** The kernel's boot ID when the trial boot was scheduled. While that ID is current, the reboot is pending. */
       bootId: bootIdSchema,
       /** The slot and image that were running when the trial boot was scheduled. */
       from: z.strictObject({ slot: z.string().max(64), uuid: uuidSchema.nullable() }),
@@ -37,7 +37,7 @@ export const recordSchema = z.strictObject({
       digest: imageDigestSchema,
       how: z.enum(['confirmed', 'rolled-back']),
       reason: z.string().max(1_024).nullable(),
-      /** The running image whose file was replaced by an upgrade that was then cancelled before the reboot. */
+      /** Identifies the running image if an upgrade replaced its file and was then cancelled before the reboot. */
       displaced: z
         .strictObject({ bootId: bootIdSchema, uuid: uuidSchema.nullable() })
         .nullable()

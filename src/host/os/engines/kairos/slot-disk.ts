@@ -1,6 +1,7 @@
 /**
- * Provides durable file operations on the slot partition. `write` and `move` also flush the journal, so that the boot
- * loader sees them. Only `copy` and `seal` can leave corrupt data, and only in files that are not booted.
+ * Provides crash-safe file operations on the partition that holds the OS images. Writes and renames also flush the file
+ * system's journal, because the boot loader does not replay the journal. Copying an image and setting its label are not
+ * atomic, so they are applied only to temporary files that are never booted.
  */
 import { createHash } from 'node:crypto'
 import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
@@ -207,8 +208,9 @@ export async function whileMounted<T>(
 
 /**
  * Freezes the file system to flush its journal, which boot loaders do not replay (Linux: fs/ext4/super.c, ext4_freeze).
- * If the freeze fails, a power cut in the next few seconds may pair an old kernel with a new image for one boot. A
- * single shell freezes and unfreezes, and survives a killed daemon. BusyBox needs the long options.
+ * If the freeze fails, a power cut in the next few seconds may pair an old kernel with a new image for one boot. One
+ * shell runs both commands, so that the file system is unfrozen even if the daemon is killed. The long options are used
+ * because BusyBox accepts no others.
  */
 async function checkpoint(mountPoint: string): Promise<void> {
   const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'

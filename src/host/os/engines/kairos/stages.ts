@@ -11,7 +11,7 @@ import { runOrThrow, type Shell, STAGE_MS } from '../../shell.ts'
 
 export interface KairosStages {
   before(): Promise<void>
-  /** Runs the chroot stage inside the new image before it is labelled. Changes to the image are kept. */
+  /** Runs the cloud-config's upgrade hooks in a chroot of the new image. The hooks may modify the image. */
   inside(image: string): Promise<void>
   after(): Promise<void>
 }
@@ -44,7 +44,7 @@ exit $code
 
 export async function kairosStages(shell: Shell, point: string): Promise<KairosStages> {
   if (!(await shell.has(AGENT))) return NO_STAGES
-  // kairos-agent exits with 0 even if a stage fails, unless the cloud-config is strict.
+  // A failed hook throws only if the cloud-config enables strict mode, because kairos-agent otherwise exits with 0.
   const run = (stage: string) => runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_MS })
   return {
     before: async () => void (await run('before-upgrade')),
