@@ -144,8 +144,8 @@ export function k0sDistro(options: K0sOptions): Distro {
       const { api, etcd } = clients
       if (api === null) return []
       const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-      // Delete a removed controller's ControlNode and EtcdMember, because k0s does not (k0s:
-      // docs/remove_controller.md).
+      // Delete a removed controller's ControlNode and EtcdMember, because k0s does not
+      // (k0s: docs/remove_controller.md).
       const forget = (name: string): Promise<unknown> =>
         Promise.all(
           [

@@ -124,7 +124,7 @@ async function meshRange({ cluster, interfaceName }: PreflightConfig): Promise<H
 }
 
 /**
- * Finds routes that conflict with the mesh's IP range. Skipped while the mesh is down, as it then reports conflicts.
+ * Finds routes that conflict with the mesh's IP range. Returns no conflicts while the mesh interface is down.
  */
 export async function meshRangeConflicts(
   { vpnMode, vpnCidr }: Pick<ClusterSettings, 'vpnMode' | 'vpnCidr'>,
