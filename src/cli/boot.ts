@@ -63,7 +63,7 @@ async function up({ print }: Context): Promise<void> {
   const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
   const standIn = readStandIn('/')
   if (standIn !== null) print(standIn.message)
-  // Reboot only if the retry was recorded. Otherwise the machine would be stuck in a reboot loop.
+  // Reboot to retry the regular system only if the retry was recorded. An unrecorded retry would repeat forever.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))
@@ -75,7 +75,7 @@ async function up({ print }: Context): Promise<void> {
     await show(standIn).catch(warn('cannot show the recovery notice on the console'))
 }
 
-/** Shows the recovery notice above the login prompt and in the MOTD. This works without the daemon. */
+/** Shows above the login prompt and in the MOTD that the machine has booted its recovery system. Needs no daemon. */
 async function show({ message, hint }: StandIn): Promise<void> {
   const lines = [
     ...wrapped('RECOVERY: ', message, SCREEN_COLUMNS),

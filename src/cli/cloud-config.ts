@@ -46,7 +46,7 @@ function stateDirectory({ io }: Context): string {
   try {
     return readConfig(inputs).stateDirectory
   } catch {
-    // The daemon reports configuration errors when it starts.
+    // An invalid configuration is ignored here, because the daemon reports it when it starts.
     return stateDirectoryOf(inputs)
   }
 }

@@ -1,4 +1,4 @@
-/** Lists the base commands of the CLI. `up` runs the daemon, and most other commands are its clients. */
+/** Lists the CLI commands that belong to no feature. `muster up` runs the daemon, and most others are its clients. */
 
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'

@@ -8,7 +8,7 @@ const EXIT_MS = 200
 export async function runCommand(argv: readonly string[], version: string): Promise<number> {
   const loaders = { up: async () => (await import('./up.ts')).addUp }
   const code = await runCli(loaders, argv, version, processIo(), noClient, [])
-  // A leftover child process or socket would keep the process alive, and systemd would consider it running. Processes
+  // Force the exit, because a leftover child process or socket would keep the stopped daemon's process alive. Processes
   // that must outlive the daemon, such as k3s, are detached and keep running.
   setTimeout(() => process.exit(code), EXIT_MS).unref()
   return code

@@ -44,7 +44,7 @@ Examples:
   muster doctor
   muster doctor --config new.yaml && muster up --config new.yaml`
 
-/** Whether the mesh interface exists. It outlives the daemon and keeps its ports in use. */
+/** Whether the WireGuard interface exists. The interface remains after the daemon stops, and keeps its ports in use. */
 const hasMesh = ({ interfaceName }: NodeConfig): boolean => existsSync(join('/sys/class/net', interfaceName))
 
 export function addDoctor(program: Command, context: Context): void {
@@ -81,7 +81,8 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
             : []),
           ...(await checkEnvironment({
             cluster: config.settings.cluster,
-            // A running daemon already reports whether its peers are reachable.
+            // Probe the configured peers only if no daemon runs, because a daemon already reports whether
+            // they are reachable.
             peers: status === null ? config.discovery.peers : [],
           })),
           ...(await checkRendezvous(config.discovery)),

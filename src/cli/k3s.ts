@@ -126,7 +126,7 @@ async function upgrade(
   await change(wanted, prepare)
 }
 
-/** Returns the version that all machines run, or null during a rollout or if the settings name another version. */
+/** Returns the cluster's Kubernetes version. Null during a Kubernetes rollout, or if the configured version differs. */
 function versionEverywhere(
   { k3s }: ClusterSettings,
   { distribution, rollout }: StatusDocument,

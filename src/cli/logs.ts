@@ -102,7 +102,7 @@ export function logText(
         .padEnd(20),
     ),
     ...(hasSources ? [source.padEnd(6)] : []),
-    // The log lines of k3s, k0s and etcd already contain their level.
+    // Print the log level only for muster's own lines, because the lines of k3s, k0s and etcd already contain it.
     source === 'muster'
       ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(more.join(''))}`
       : plain(text),

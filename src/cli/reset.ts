@@ -129,10 +129,11 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // A server stays a member until it is removed.
+  // Warnings about leaving the cluster apply only to agents, because a reset server stays a member until it is removed.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
     context.remark(line)
-  // A machine that waits to join may have the name of a member.
+  // Skip the volume check for a machine that has not joined, because it would find the volumes of a
+  // member of that name.
   const volumes =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
   if (yes) for (const line of volumes) context.remark(line)

@@ -34,14 +34,16 @@ interface Options extends CommandOptions {
   readonly drain?: true
 }
 
-/** The retry interval, which is short enough to keep this node's place in the leader's queue. */
+/** How often the disruption lock is requested again. Frequent requests keep this node's place in the leader's queue. */
 const RETRY_MS = 1_000
 const POLL_MS = 250
-/** How long a granted lock may take to appear in the local plan. After that it is assumed to be broken. */
+/**
+ * How long to wait for a granted disruption lock to appear in this node's plan, before assuming it was force-released.
+ */
 const OWN_LOCK_VISIBLE_MS = 15_000
 /** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
 const INTERRUPTED = 130
-/** The exit code if the command succeeded but a serving check fails afterwards. */
+/** The exit code if the command succeeded but a health check of the node fails afterwards. */
 const CHECK_FAILED = 123
 
 const HELP = `
@@ -207,7 +209,7 @@ interface LockRequest {
   readonly self: StatusDocument['self']
   readonly timeoutMs: number
   readonly stop: AbortSignal
-  /** The reason for waiting that was printed last, to avoid repeating it. */
+  /** The last printed explanation of why the command is waiting. It is stored so that it is not printed twice. */
   lastReason: string
 }
 
@@ -247,7 +249,7 @@ async function waitForPermission(
   }
 }
 
-/** Drains the node. If pods cannot be evicted, it releases the lock and throws. */
+/** Drains the node. If pods cannot be evicted, it releases the disruption lock and throws. */
 async function drain({ client, self }: LockRequest, attempt: number): Promise<CommandAnswer> {
   const answer = await client.drainForGuardedCommand({ attempt })
   if (answer.ok || answer.later) return answer
@@ -267,7 +269,9 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
   }
 }
 
-/** Waits for this node's lock to appear in the plan. Returns its number, or null if it does not appear. */
+/**
+ * Waits for this node's disruption lock to appear in the plan. Returns the lock's attempt number, or null on timeout.
+ */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,
   over: AbortSignal,

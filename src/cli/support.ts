@@ -78,7 +78,8 @@ async function support(
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
-    // Each remote request has its own connection, so a broken connection affects only one machine.
+    // The remote API uses one connection per request, so after a connection error the other machines
+    // can still be queried.
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
     const ask = async (node: StatusNode): Promise<void> => {

@@ -70,7 +70,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   const stays: readonly string[] = settingsWhere(
     ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
-  // Do not keep the old version's download URLs if the file sets another version.
+  // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.
   const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
   const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
   const kept = keepingCurrent(current, cluster, keepable)
@@ -141,7 +141,7 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
 
 const RESET_NOTE = ' (reset to the default: no file sets it)'
 
-/** Returns `wanted` with the listed settings at their current values. The list has internal names: `k3s.version`. */
+/** Returns `wanted`, but with the `current` value for each path in `settings`, such as `k3s.version`. */
 function keepingCurrent(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -161,7 +161,7 @@ function withSetting(into: unknown, from: unknown, [name = '', ...rest]: readonl
   return { ...into, [name]: rest.length === 0 ? from[name] : withSetting(into[name], from[name], rest) }
 }
 
-/** Lists the changes by their internal names, for the JSON output. */
+/** Lists the changed settings for the JSON output. Keys are ClusterSettings paths, not configuration file keys. */
 function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: readonly string[]): object[] {
   const differing = (before: object, after: object, prefix: string): object[] =>
     Object.entries(after).flatMap(([name, now]: [string, unknown]) => {
@@ -171,7 +171,7 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  // The JSON output keeps `operators` and `k3s.failoverAfterMs` in their released form.
+  // Reshape `operators` and `k3s.failoverAfterMs`, so that the JSON output stays compatible with earlier releases.
   const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
     ...others,
     operators: writtenKeys({ ...others, readers }),

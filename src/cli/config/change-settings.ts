@@ -125,7 +125,10 @@ export const diffLines = (
 const isRollout = (current: ClusterSettings, wanted: ClusterSettings): boolean =>
   needsRollout(current.k3s, wanted.k3s)
 
-/** Detects a minor version upgrade. It is irreversible, because the older version may not read the newer data. */
+/**
+ * Detects an upgrade to a new Kubernetes minor version. Such an upgrade is irreversible, because the older version may
+ * not read the newer data.
+ */
 async function isIrreversible(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -206,7 +209,7 @@ export async function sendSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
-  // The k3s settings are sent as a whole, so they would overwrite a concurrent change.
+  // Refuse if the settings changed after the user reviewed them, because this command would overwrite that change.
   if (!isDeepStrictEqual((await context.connect(options).settings()).settings, current))
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -222,7 +225,9 @@ export async function sendSettings(
   )
 }
 
-/** Builds the reason for the history: the changed keys and --why, or only --why if both do not fit. */
+/**
+ * Builds the reason for the cluster history from the changed keys and --why. The keys are omitted if it gets too long.
+ */
 function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
   const keys = new Set(
     changes.map(({ key, to }) =>

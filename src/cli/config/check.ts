@@ -53,7 +53,7 @@ async function checkOwnFile(): Promise<string[]> {
 }
 
 function isAboutMachines(file: string): boolean {
-  // A pipe cannot be read twice.
+  // Read only regular files here, because the content of a pipe cannot be read a second time.
   const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
   return (
     document?.isCloudConfig === true &&

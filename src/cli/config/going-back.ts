@@ -10,7 +10,9 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
 
 export interface VersionChange {
-  /** The version on the responding machine. It is null if unknown, or if the binary does not change. */
+  /**
+   * The k3s or k0s version on the queried machine. Null if it is unknown, or if the new settings keep the same binary.
+   */
   readonly running: string | null
   /** Warnings for the confirmation prompt. */
   readonly warnings: readonly string[]
@@ -27,7 +29,7 @@ export async function checkVersionChange(
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
   const { distribution, rollout } = await client.status()
   const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  // A configured version that never ran may be a typo, so replacing it does not count as a downgrade.
+  // Until Kubernetes has run, the configured version may be a typo, so lowering it does not count as a downgrade.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
   const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
     (each) => each !== null,

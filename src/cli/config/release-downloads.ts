@@ -34,7 +34,7 @@ export async function downloadsOfRelease(
   // An invalid version is rejected later, when the settings are validated.
   if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING
   if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
-    // Checksums of files from an earlier upgrade would not fit the new version.
+    // Unset the configured checksums, because they belong to the previous version's binaries.
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,
@@ -93,7 +93,7 @@ class ReleaseFiles {
         if (url === null || !ofRelease.includes(image)) return { name, ...(url && { url }), checksum: sha256 }
         const arch = ['arm64', 'arm'].find((each) => fileNameOf(url).includes(each)) ?? 'amd64'
         const file = await this.file(url, arch)
-        // Archive names contain the version with - in place of +.
+        // In the file names of image archives, the `+` of a version is written as `-`.
         const plain = (version: string): string => version.replace('+', '-')
         return { name: name.replaceAll(plain(this.#before), plain(this.#version)), ...file }
       }),

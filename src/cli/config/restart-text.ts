@@ -1,11 +1,11 @@
-/** Predicts where new settings restart k3s or k0s. Each machine makes the real decision from its fingerprint. */
+/** Predicts which machines restart k3s or k0s after a settings change. Each machine makes the real decision itself. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, withSharedOf } from '../../core/kubernetes/settings.ts'
 
 /**
- * Describes the restarts for the prompt. Changes to manifests and images restart nothing.
- * @param running the version on the responding machine
+ * Describes which machines restart Kubernetes, for the confirmation prompt. Manifest and image changes restart nothing.
+ * @param running the k3s or k0s version on the queried machine
  */
 export function restartLines(
   current: ClusterSettings,

@@ -41,7 +41,7 @@ Examples:
 
 export function addConfigSet(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('set')))
-    // Values may look like options: --disable=traefik.
+    // Allow unknown options, because a setting's value may look like an option, such as --disable=traefik.
     .allowUnknownOption()
     .usage('[options] <key> <value> [<key> <value> …]')
     .argument('<words...>', 'pairs of key and value')
@@ -67,7 +67,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
         ? 'add items to a list in the cluster settings'
         : 'remove items from a list in the cluster settings'
     const command = withChangeOptions(config.command(kind))
-      // Items may look like options: --disable=traefik.
+      // Allow unknown options, because a list item may look like an option, such as --disable=traefik.
       .allowUnknownOption()
       .allowExcessArguments()
       .usage('[options] <key> <item...>')

@@ -24,7 +24,10 @@ interface Both {
   readonly to: unknown
 }
 
-/** Compares the `real` values but reports the redacted `shown` values, in which different secrets look alike. */
+/**
+ * Lists the changed settings with their redacted (`shown`) values. The comparison uses the `real` values, because two
+ * different secrets are identical after redaction.
+ */
 function differing(key: string, real: Both, shown: Both): SettingChange[] {
   if (isDeepStrictEqual(real.from, real.to)) return []
   if (!isRecord(real.from ?? real.to) || !isRecord(real.to ?? real.from))

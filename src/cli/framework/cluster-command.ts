@@ -100,7 +100,7 @@ export async function sendCommand(
       '`muster status` says what the node is waiting for',
     )
   const meant = withIds(command, nodes)
-  // The signature is valid only in this cluster generation, and only for the next few plan changes.
+  // To limit replays, the signature covers the cluster generation (`era`) and expires after a few more plan changes.
   return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
 }
 
@@ -159,7 +159,10 @@ export async function levelLines(
     : [`This needs format level ${level}.`, ...(await checkRaise(level, options, context))]
 }
 
-/** Raises the format level if the command requires it. This is irreversible, so --yes alone must not trigger it. */
+/**
+ * Raises the format level if the command requires it. Raising is irreversible, so --yes alone
+ * does not count as consent.
+ */
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
   const level = await missingLevel(command, context.connect(options))
   if (level !== null)
@@ -178,7 +181,7 @@ async function requireKnownMachines(
     'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
   if (unknown.length === 0) return
-  // Former members can still be revoked, but their names appear only in the history.
+  // Also search the cluster history, because former members can be revoked but are no longer listed in the status.
   const past = await client.history()
   const word = unknown.find(
     (each) =>
@@ -234,7 +237,9 @@ export function reasonAndKeyOf(
   return { why, key: context.keyFor(options) }
 }
 
-/** Returns `user@host` for the history. It is not authenticated: access to the socket is what authorizes a user. */
+/**
+ * Returns `user@host` to record in the cluster history. The value is informational, and is not used for authorization.
+ */
 export function whoAmI(): string {
   let user: string
   try {

@@ -26,15 +26,17 @@ export interface CommandSpec {
   readonly flags: Readonly<Record<string, string>>
   /** Returns the confirmation prompt. It is null for commands that need no confirmation. */
   readonly question: ((...names: readonly string[]) => string) | null
-  /** Returns a warning to confirm at a terminal. Scripts are not prompted, and get the warning in the response. */
+  /**
+   * Returns a warning that an interactive user must confirm. Scripts get the warning in the response, without a prompt.
+   */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
   /** Set if the machine named by the first argument leaves the cluster, which affects its volumes. */
   readonly departure?: Departure
-  /** The command waits while the cluster refuses it for a temporary reason. */
+  /** If set, the CLI retries the command while the cluster refuses it for a temporary reason. */
   readonly waits?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
-  /** Handles special cases in the CLI. Returns false if the command should be sent as usual. */
+  /** An optional handler that runs in place of the command. It returns false if the command should be sent as usual. */
   readonly runInstead?: (
     flags: ReadonlySet<string>,
     options: CommandOptions,
@@ -51,7 +53,7 @@ export async function warningOf(
   return warning === undefined ? null : warning(await context.connect(options).status(), ...names)
 }
 
-/** Describes how a machine's departure affects volumes and encrypted disks. */
+/** Describes what happens to volumes and encrypted disks when a machine leaves the cluster. */
 export async function departureEffects(
   departure: CommandSpec['departure'],
   [word = '']: readonly string[],

@@ -1,4 +1,6 @@
-/** Shows what a machine's departure would do, before the user confirms it. The daemon decides whether it may leave. */
+/**
+ * Shows the effects of taking a machine out of the cluster, before the user confirms. The daemon enforces the checks.
+ */
 
 import { departureRefusal } from '../../core/membership/vetoes.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
@@ -16,14 +18,17 @@ export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whethe
 const UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
 
-/** @param leaving IDs or names of members */
+/** Asks the daemon for warnings to show before members leave the cluster. `leaving` has their IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
   const answer = await client.departureWarnings({ leaving: leaving.join(',') }).catch(nullIfUnanswered)
   return answer?.warnings.map(plain) ?? [UNKNOWN]
 }
 
-/** Returns lines about the machine's volumes. @throws CliError if the daemon would refuse the departure */
+/**
+ * Describes the volumes of a machine that is about to leave.
+ * @throws CliError if the daemon would not let it leave
+ */
 export async function previewDeparture(
   client: DaemonClient,
   status: StatusDocument,
@@ -33,7 +38,7 @@ export async function previewDeparture(
 ): Promise<string[]> {
   const volumes = hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []
   if (kind !== 'revoke') {
-    // Daemons up to 0.3.0 lack the route, and rely on the CLI to protect the last replica.
+    // Daemons up to 0.3.0 do not check whether the machine has a volume's last replica, so the CLI checks for them.
     const checkHere = (): CommandAnswer | null => {
       const alive = status.nodes.flatMap((node) => (node.alive && node.role !== 'pending' ? node.name : []))
       const veto = volumes

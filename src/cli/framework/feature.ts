@@ -7,7 +7,9 @@ import type { Context } from './context.ts'
 import type { CommandLoaders } from './program.ts'
 
 export interface CliFeature {
-  /** Keyed by top-level command. If the base has that command, the feature adds subcommands to it. */
+  /**
+   * The feature's command loaders, by top-level command. If that command already exists, the loader adds subcommands.
+   */
   readonly commands: CommandLoaders
   /** Returns warnings to show before the user confirms new cluster settings. */
   settingsWarnings?(
@@ -16,7 +18,7 @@ export interface CliFeature {
     manifests: readonly LocalManifest[],
     client: DaemonClient,
   ): Promise<string[]>
-  /** Runs at a terminal before the user confirms that a machine leaves. It may ask questions. */
+  /** A hook that runs in interactive sessions before the user confirms a machine's removal or reset. It may prompt. */
   beforeDeparture?(client: DaemonClient, machine: string, context: Context): Promise<void>
 }
 

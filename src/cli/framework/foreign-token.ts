@@ -7,8 +7,9 @@ import type { StatusDocument } from '../../core/status/status.ts'
 export type FileToken = Pick<NodeConfig, 'token' | 'formerTokens'>
 
 /**
- * Compares network IDs, which token rotation preserves. Daemons up to 0.3.0 do not report the network ID.
- * @returns a description of the token's cluster, or null if nothing shows that it is another one
+ * Detects a token that belongs to a different cluster, by comparing the network name, the network ID and the pinned
+ * cluster ID. Daemons up to 0.3.0 do not report the network ID.
+ * @returns a description of the token's cluster, or null if no mismatch was found
  */
 export function foreignCluster(
   { token, formerTokens }: FileToken,

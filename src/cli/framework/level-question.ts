@@ -4,7 +4,7 @@ import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import { plain } from '../terminal/plain.ts'
 
-/** Lists the members whose fallback or recovery slot may contain a muster that is too old for the level. */
+/** Lists the members whose fallback or recovery OS slot may have a muster version too old for the new format level. */
 export function olderSlots(
   { nodes }: StatusDocument,
   level: number,

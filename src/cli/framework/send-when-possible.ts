@@ -5,7 +5,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 
-/** The wait is long enough for a new machine to download and start Kubernetes. */
+/** How long a temporarily refused command is retried. A new machine can download and start Kubernetes in this time. */
 const WAIT_MINUTES = 5
 const RETRY_MS = 500
 
@@ -28,8 +28,8 @@ export async function sendWhenPossible(
 }
 
 /**
- * Replaces names by IDs, because a name can pass to another machine during the wait. The exception is
- * promoting a server's name, which can only mean the machine that replaces that server.
+ * Replaces the machine names in a command with node IDs, because another machine can take over a name while the command
+ * is retried. `promote` keeps the name of an existing server, because the user must mean its future replacement.
  */
 const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
   withMachines(command, (word) => {

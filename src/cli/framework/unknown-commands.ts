@@ -55,7 +55,7 @@ export function misplacedOption(
   return new UsageError(message, `write -- before the command: \`muster ${path.join(' ')} ${usage}\``)
 }
 
-/** Detects a missing --config, as in `muster up my.yaml`. Other commands do take the file as an argument. */
+/** Detects a configuration file that was passed without --config, as in `muster up my.yaml`. */
 function withoutOption(argv: readonly string[], program: Command): UsageError | null {
   const [name] = fromSubcommandOn(argv)
   const command = program.commands.find((each) => each.name() === name)

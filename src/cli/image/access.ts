@@ -42,7 +42,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     known === undefined
       ? join(dirname(resolve(person.contexts)), `${network}.pem`)
       : expandHome(known, person.behindSudo?.home)
-  // Never regenerate a key that a context refers to, because the running cluster would not accept the new key.
+  // If contexts.yaml already names a key file, never generate a new key, because the cluster would not accept it.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])

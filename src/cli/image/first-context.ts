@@ -1,5 +1,5 @@
 /**
- * Creates a context for the cluster that forms while the user runs `muster image serve`.
+ * Creates a context (an entry in contexts.yaml) for the cluster that forms while the user runs `muster image serve`.
  * While the image is served, anyone on the network can read its token and impersonate the cluster. A machine is
  * therefore trusted automatically only if it has the MAC address of a machine that this run installed, and only if the
  * context has no trusted members yet. Otherwise the user is shown the command that adds the context manually.
@@ -26,14 +26,14 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly port: number
 }
 
-/** A context needs only a few initial members, because any reachable member reports all others. */
+/** How many members a new entry in contexts.yaml lists. A few are enough, because any member reports all the others. */
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
   readonly #heard = new Map<NodeId, ConnectedMember>()
-  /** The members that this run has added to the context. */
+  /** The members that this command has saved as trusted in contexts.yaml. */
   readonly #trusted = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null
@@ -129,7 +129,9 @@ export class FirstContext {
     return all.get(this.#cluster.token.network)
   }
 
-  /** Finds a key of the user that the image authorizes. It searches all contexts, then the files next to them. */
+  /**
+   * Finds an operator key that the image authorizes, among the keys in contexts.yaml and the *.pem files next to it.
+   */
   #key(): string | null {
     const { contexts, behindSudo } = this.#person
     const folder = dirname(resolve(contexts))

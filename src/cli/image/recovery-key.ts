@@ -23,7 +23,8 @@ export async function recoveryKeyFor(
   { io, remark }: Pick<Context, 'io' | 'remark'>,
 ): Promise<string> {
   const person = await personOf(io)
-  // The file name includes the network ID, because the key of an earlier cluster with the same name may be lost.
+  // Include the network ID in the file name, so that a new cluster does not reuse the recovery key of an earlier
+  // cluster with the same name. The user may have lost that key.
   const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
   if (file === undefined && existsSync(kept)) {
     const publicHalf = readFileSync(kept, 'utf8')

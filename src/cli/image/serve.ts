@@ -115,7 +115,9 @@ async function serve(path: string, options: Options, context: Context): Promise<
   await advise()
 }
 
-/** Reads the access settings from the image's cloud-config. Returns null if it is invalid, as a newer one may be. */
+/**
+ * Reads the remote access settings from the image's cloud-config. Returns null if this muster version cannot parse it.
+ */
 export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterAccess | null {
   try {
     const { token, settings, remote } = readConfig({

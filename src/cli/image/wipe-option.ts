@@ -12,7 +12,7 @@ const MAC = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
  */
 const MAC_OTHER_NOTATIONS = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
 const SERIAL = /^[\w-]{4,64}$/
-/** Common wrong values that would be accepted as a serial number but match no disk. */
+/** Common mistakes in --wipe values, which would otherwise be accepted as a serial number and match no disk. */
 const MISTAKES: readonly (readonly [RegExp, string])[] = [
   [/^(nvme\d+n\d+(p\d+)?|mmcblk\d+(p\d+)?|[sv]d[a-z]\d+)$/, 'is a disk’s name, which every machine may have'],
   [/^node-[0-9a-f]{4}$/, 'is a machine’s name, which the installer does not know'],

@@ -1,4 +1,6 @@
-/** Appends the machine settings of a disk image's cloud-config to its OS image, without the `muster:` block. */
+/**
+ * Prepares the file for `muster upgrade --with-config`: the OS image, followed by its cloud-config without `muster:`.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'

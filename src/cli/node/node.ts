@@ -1,4 +1,4 @@
-/** Registers `muster node` and its base subcommands. */
+/** Registers `muster node` and those of its subcommands that belong to no feature. */
 
 import type { Command as CliCommand } from 'commander'
 import { addClusterCommand } from '../framework/command-spec.ts'

@@ -42,7 +42,7 @@ const LIST_HELP = `
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
-/** The maximum length of --why. The rest of the history's 256 characters describes the change and the key. */
+/** The maximum length of --why. It leaves room to describe the key change within a history entry's 256 characters. */
 const REASON_MAX = 200
 
 export function addKeySubcommands(operator: CliCommand, context: Context): void {
@@ -114,7 +114,10 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   )
 }
 
-/** Prevents a remote user from removing the last operator key. Local removal is safe: root on a server needs no key. */
+/**
+ * Prevents a remote user from removing the last operator key. Root on a server may remove it,
+ * because root needs no key.
+ */
 export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[], context: Context): void {
   if (context.cluster() === null || before.length === 0 || after.length > 0) return
   throw new CliError(
@@ -143,7 +146,7 @@ async function change(
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
     await confirm(question, context.io)
-    // The whole list is sent, so it would overwrite a concurrent change.
+    // Refuse if the keys changed during the prompt, because sending the whole list would overwrite that change.
     if (!isDeepStrictEqual(await authorizedKeys(options, context), before))
       throw new CliError(
         'MUSTER_E_REFUSED',

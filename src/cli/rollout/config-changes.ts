@@ -10,7 +10,7 @@ import { plain } from '../terminal/plain.ts'
 
 export interface ConfigChanges {
   readonly machines: readonly string[]
-  /** False if the machines are unreachable or too old to report. `changes` then lists the whole new file. */
+  /** Whether the machines reported their current cloud-config. If they did not, `changes` lists the whole new file. */
   readonly isKnown: boolean
   readonly changes: readonly string[]
 }

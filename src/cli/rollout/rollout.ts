@@ -151,13 +151,14 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
     case 'paused':
       return false
     case 'aborted': {
-      // After an abort, wait for machines that are in the middle of their step, unless they are lost.
+      // An aborted rollout is over once no machine is still upgrading. Machines that have long been
+      // unreachable are ignored.
       const holders = [act, ...turns].map((one) => one?.node)
       const isLost = (lastSeenMs: number | null): boolean =>
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
-    // A halted rollout is over even if a lock is held, because that lock belongs to the failed machine.
+    // Do not wait for the disruption lock after a halt, because the machine that failed keeps holding it.
     case 'halted':
     case 'done':
     case undefined:

@@ -1,11 +1,11 @@
-/** Rolls back settings, after a finished or halted rollout. */
+/** Restores the previous cluster settings after their rollout has finished or halted. */
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 
-/** The options for a rollback, which implies consent to a downgrade. */
+/** The command options for a settings rollback. A rollback may downgrade Kubernetes without --allow-downgrade. */
 export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
 
 export interface SettingsRollback {

@@ -264,7 +264,7 @@ async function filesToSend(
   return files
 }
 
-/** Stands in for an image that does not exist yet during a dry run, whose checks do not depend on the image. */
+/** A placeholder for a dry run of an upgrade whose image is not built yet. The dry run does not inspect the image. */
 const PLACEHOLDER_IMAGE: OsRelease = {
   version: null,
   images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],

@@ -11,8 +11,8 @@ import { nearest } from '../framework/nearest.ts'
 import { contextsPath } from './contexts-path.ts'
 
 /**
- * The commands that only work locally. If a default cluster is set, `always` commands run locally anyway, while `never`
- * commands fail because the user may have meant a remote machine.
+ * The commands that work only on the local machine. If the user's default cluster is remote, commands marked `always`
+ * still run locally. Commands marked `never` fail, because the user may have meant a remote machine.
  */
 const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
   up: 'always',
@@ -62,7 +62,8 @@ export async function chooseCluster(
   }
   const site = all.get(name)
   if (site === undefined) {
-    // The user may have meant an entry whose name is invalid, so report that error.
+    // If contexts.yaml has an entry with an invalid name, report that error, because the user may
+    // have meant that entry.
     const [misnamed] = [...faulty].filter(([each]) => !CONTEXT_NAME.test(each))
     throw (
       faulty.get(name) ??
@@ -75,7 +76,7 @@ export async function chooseCluster(
       )
     )
   }
-  // `muster image build` creates a context without members, with which no machine would be trusted.
+  // The CLI connects only to members listed in the context, and `muster image build` creates contexts that list none.
   if (Object.keys(site.members).length === 0) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(

@@ -60,8 +60,8 @@ const siteSchema = z.strictObject({
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
-   * The shared address that the cluster reported. It is stored in `addresses` and marked with a comment, because
-   * earlier releases reject unknown keys.
+   * The virtual IP address that the cluster's servers share. In contexts.yaml it is an item of `addresses` marked with
+   * a YAML comment, because earlier releases would reject a new key.
    */
   readonly shared: string | null
 }
@@ -130,7 +130,10 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
   return isSeq(list) ? list : null
 }
 
-/** Returns the index of the shared address, or -1. A sole address never counts, so that it is never removed. */
+/**
+ * Returns the index of the cluster's virtual IP in an address list, or -1. Returns -1 for a list with only one address,
+ * so that callers never remove the last address.
+ */
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
     ? -1
@@ -187,14 +190,14 @@ function parsed(path: string): ParsedFile {
   return { document, current: file.data.current, sites, faulty }
 }
 
-/** The nesting depth that is checked for duplicate keys, which reaches the keys of a member. */
+/** How many YAML nesting levels are checked for duplicate keys. The deepest keys, those of a member, are included. */
 const DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 
 /** Describes a schema error. `under` is the path of the cluster's entry, or empty for the whole file. */
 function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: PropertyKey[], what: string] {
   const isFile = under.length === 0
-  // With `address: …` the key is unknown and `addresses` is missing. The unknown key is the more helpful error.
+  // Report an unknown key first. A typo such as `address:` also causes a less helpful error about a missing key.
   const unknown = issues.find(({ code, path }) => code === 'unrecognized_keys' && path.length === 0)
   if (unknown?.code === 'unrecognized_keys') {
     const [key = ''] = unknown.keys
@@ -231,7 +234,7 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
   )
 }
 
-/** Returns a function to call after editing. It inlines each YAML alias whose anchor the edit has removed. */
+/** Records the YAML aliases before an edit. The returned function inlines each alias whose anchor the edit removed. */
 function trackAliases(document: Document): () => void {
   const meant = new Map<Alias, unknown>()
   visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })

@@ -31,7 +31,7 @@ export function remoteClusterOf(
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
   const given = site.addresses.map(parseMemberAddress)
-  /** Returns the addresses to try. The shared address comes first, because a healthy server holds it. */
+  /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
   const addresses = (): readonly MemberAddress[] =>
     known.shared === null ? given : [{ ...parseMemberAddress(known.shared), isShared: true }, ...given]
   const client = clientOver(
@@ -54,7 +54,7 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    // Saving is best effort here. Only `muster context` reports an unwritable file.
+    // Ignore a failure to save contexts.yaml here. Only `muster context` reports that the file is not writable.
     await changeContexts(path, ({ all }) =>
       all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
     ).catch(() => undefined)
@@ -72,7 +72,9 @@ export function remoteClusterOf(
     await learn(withStatus(known, status, new Date()))
     return status
   }
-  /** Sends a command, and saves a changed shared address at once, because the old address stops working. */
+  /**
+   * Sends a command. If the command changes the cluster's virtual IP, the new address is saved to the context at once.
+   */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
     if (answer.ok && command.verb === 'config' && command.settings.address !== undefined)
@@ -90,7 +92,7 @@ export const learntPart = ({ shared, members, reached, seen }: ClusterContext): 
   seen,
 })
 
-/** Updates a context from a status. The known members are kept if the responding machine is not in a cluster. */
+/** Updates a contexts.yaml entry from a status response. Its members are kept if the responder is not in a cluster. */
 export function withStatus(
   site: ClusterContext,
   { nodes, cluster }: StatusDocument,
@@ -104,7 +106,10 @@ export function withStatus(
     : { ...withShared(site, cluster.address?.address ?? null), seen, members: Object.fromEntries(list) }
 }
 
-/** Updates a context's shared address. `address` is null if the cluster has none or is too old to report it. */
+/**
+ * Updates the virtual IP in a contexts.yaml entry. `address` is null if the cluster has none or
+ * is too old to report it.
+ */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
   const isIt = (known: string): boolean => parseMemberAddress(known).host === address
   if (address === null || isIP(address) === 0 || site.addresses.some(isIt)) return { ...site, shared: null }

@@ -91,7 +91,7 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
       const [name, site] = next
       const signal = AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
       try {
-        // Pass no path, because the contexts file is written once after all queries.
+        // The client below gets no path to contexts.yaml, because that file is written only once, after all queries.
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
         const remote = remoteClusterOf(name, site, null, key)

@@ -63,7 +63,8 @@ export function clusterWords(status: StatusDocument, terminal: Terminal): string
   const alive = members.filter((node) => node.alive).length
   const pending = nodes.length - members.length
   const waiting = pending === 0 ? '' : `, ${pending} more not admitted yet`
-  // A machine that waits to join does not learn who leads a healthy cluster.
+  // Do not print "no leader" on a machine that has not joined yet, because such a machine is not
+  // told who the leader is.
   const isUnknown = status.self.role === 'pending' && cluster.state === 'formed'
   const none = isUnknown ? '' : `, ${terminal.bad('no leader')}`
   const leader = cluster.leader === null ? none : `, leader ${nameOf(status, cluster.leader)}`
@@ -249,9 +250,9 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
   const { kind, version, healthy, members } = distribution
   if (kind === 'none') return 'none, mesh only'
   if (!healthy && members.length === 0) {
-    // Just after the daemon starts, the other members respond before the local datastore does.
+    // A ready member proves that the datastore exists, even if this daemon has just started and cannot reach it yet.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
-    // The datastore may also exist on members that have not reported their stage yet.
+    // While a reachable member has not reported its startup stage, do not claim that the datastore does not exist.
     const isStageUnknown = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
     if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`

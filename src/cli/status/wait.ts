@@ -9,7 +9,7 @@ import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
 import { type DaemonAway, isDaemonAway } from './daemon-away.ts'
 
-/** The stages in the order in which a node passes them. `blocked` and `leaving` can occur at any time. */
+/** The startup stages of a node, in order. The stages `blocked` and `leaving` can occur at any time. */
 export const STAGES: readonly NodeStage[] = [
   'discovering',
   'founding',

@@ -13,7 +13,9 @@ const POLL_MS = 500
 export interface WatchedPart {
   /** Renders the status, which is already sanitized. */
   text(status: StatusDocument, context: Context): string
-  /** Returns the data to compare between polls to detect a change. It must exclude ages, which always change. */
+  /**
+   * Returns the data to compare between polls to detect a change. It must exclude elapsed times, which always change.
+   */
   lasting(status: StatusDocument): unknown
   isOver(status: StatusDocument): boolean
 }

@@ -30,7 +30,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   const { stdin, stdout } = process
   let isOpen = false
   let isClosed = false
-  // Writes to a terminal are synchronous, also at exit.
+  // This also works in an `exit` handler, because writes to a terminal are synchronous.
   const show = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }
@@ -46,7 +46,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
       stdin.setRawMode(false)
       show(CLOSE)
     } catch {
-      // The terminal is gone.
+      // Ignore the error, because the terminal has been closed.
     }
   }
   const typed = (text: string | undefined, key: Key): void => {
@@ -58,7 +58,8 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     restore()
     // Signal the whole process group as a terminal would, because sudo or npm may be the parent process.
     process.kill(0, 'SIGTSTP')
-    // With `ssh -t HOST muster top` there is no shell that could continue the job, and the signal does nothing.
+    // Resume after a delay in case SIGTSTP is ignored, which happens without job control, as in `ssh
+    // -t HOST muster top`.
     setTimeout(resume, STOPPED_MS)
   }
   const resume = (): void => {

@@ -30,7 +30,7 @@ interface Keyboard {
   now(): number
 }
 
-/** Answers within this time are rejected, because they were typed ahead or meant for the previous prompt. */
+/** An answer given this soon after a prompt appears is rejected, because the user cannot have read the prompt yet. */
 const UNREAD_MS = 1_000
 
 export class QuestionLine {
@@ -129,7 +129,7 @@ export class QuestionLine {
   }
 }
 
-/** Detects a background job, which reading the terminal would suspend. See pgrp and tpgid in proc(5). */
+/** Whether this process is a background job, which is suspended if it reads the terminal. See tpgid in proc(5). */
 function isInBackground(): boolean {
   const [, , group, , , foreground] = readFileSync('/proc/self/stat', 'utf8')
     .replace(/^.*\) /s, '')

@@ -64,7 +64,10 @@ async function pin(options: Options, context: Context): Promise<void> {
   context.remark(`This is a secret. It joins only cluster ${genesis.slice(0, 12)} of ${token.network}.`)
 }
 
-/** Returns the current token. After a rotation, only the daemon has it. */
+/**
+ * Returns the current network token. After a token rotation, the daemon has the new token but the
+ * configuration does not.
+ */
 async function currentToken(options: Options, context: Context): Promise<Token> {
   if (options.genesis === undefined) {
     const { generation, token } = await context.connect(options).networkToken()
@@ -87,7 +90,7 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  // The caller reports a wrong pin.
+  // Ignore the cluster ID that the token is pinned to, because the caller reports a mismatch of that ID itself.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
     throw new CliError(

@@ -47,7 +47,7 @@ async function top(options: SocketOption, context: Context): Promise<void> {
   if (io.stdin.isTTY !== true || io.stdout.isTTY !== true)
     throw new UsageError('there is no terminal, which `muster top` requires', 'use `muster status --watch`')
   const client = context.connect(options)
-  // A missing daemon is reported before the screen is taken over.
+  // Fetch the status before switching to full-screen mode, so that an unreachable daemon causes a normal error message.
   const status = await client.status()
   await new Top(client, context, status).run()
 }

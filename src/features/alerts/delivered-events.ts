@@ -5,12 +5,14 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFrom } from '../../host/net/rpc/collect.ts'
 
-/** The leader or another server has usually sent the event, so a few members are enough. */
+/**
+ * How many members are asked whether they delivered an event. A few are enough, because a server usually delivers it.
+ */
 const ASKED_MAX = 6
 const IDS_MAX = 32
 const idSchema = z.string().max(256)
 
-/** The response lists those of the event IDs that the webhook has received. */
+/** The peer RPC that takes event IDs, and returns those that the called member knows were delivered to the webhook. */
 export const DELIVERED_CALL = peerCall({
   about: 'told',
   request: z.object({ ids: z.array(idSchema).max(IDS_MAX).readonly() }),
@@ -20,7 +22,7 @@ export const DELIVERED_CALL = peerCall({
   isRoutine: true,
 })
 
-/** A failed call is ignored. At worst, the webhook then receives an event twice. */
+/** Asks other members whether they delivered an event. Failed calls are ignored, which at worst causes a duplicate. */
 export async function deliveredByOthers(
   { ask, self, members, status }: FeatureContext,
   ids: readonly string[],

@@ -19,10 +19,13 @@ import { postEvent, receiverHost, refusalOfWebhook, type Webhook } from './webho
 import type { EventDocument } from './webhook-payload.ts'
 
 export interface DeliveryTimings {
-  /** The delay before the first check. A daemon that has just started would report open problems as resolved. */
+  /** The delay before the first check for events. Right after startup, ongoing problems would wrongly look resolved. */
   readonly beginMs: number
   readonly pollMs: number
-  /** How long a member waits for the leader to send an event. `othersMs` applies while there is no leader. */
+  /**
+   * How long a member waits for the leader to send an event before sending it itself. With no
+   * leader, `othersMs` applies.
+   */
   readonly leaderMs: number
   readonly othersMs: number
   readonly retryMinMs: number
@@ -37,10 +40,12 @@ const TIMINGS: DeliveryTimings = {
   retryMinMs: 5_000,
   retryMaxMs: 10 * 60_000,
 }
-/** Failed deliveries become a problem after this many attempts, so a short restart of the receiver is ignored. */
+/** The status reports a webhook problem only after this many failed deliveries, to ignore brief receiver restarts. */
 const FAILURES_SHOWN = 4
 
-/** After this many failures, an event with a rejected text is sent without it, so that it blocks no later events. */
+/**
+ * After this many failures, an event whose text the webhook rejects is sent with a generic text, to unblock the queue.
+ */
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
 const SHORT = {
@@ -54,7 +59,10 @@ export interface EventDeliveryOptions extends Pick<FeatureContext, 'status' | 'c
   readonly directory: string
   readonly history: () => readonly HistoryEntry[]
   readonly outages: () => readonly Outage[]
-  /** Suspends recording during a shutdown and the following start. Problems that remain are reported afterwards. */
+  /**
+   * True during a cluster shutdown and restart, when no events are recorded. Remaining problems are
+   * reported afterwards.
+   */
   readonly isQuiet?: () => boolean
   readonly webhook: Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
@@ -151,7 +159,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     return ids.some((same) => told.has(same))
   }
 
-  /** Whether the event is already resolved, or resolves an event that the receiver never got. */
+  /**
+   * Whether an event is obsolete: its problem is already resolved, or it resolves an alert that was never delivered.
+   */
   const isOver = ({ id }: ClusterEvent): boolean =>
     outbox.entries.some(
       ({ notice, sentBy }) => notice.id === endOf(id) || (endOf(notice.id) === id && sentBy === 'nobody'),

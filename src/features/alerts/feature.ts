@@ -47,7 +47,8 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
-      // A caller without `risks` would mistake a risk for an outage. @until 15
+      // Include apps that are only at risk if the caller asks for them. Older callers would treat them
+      // as down. @until 15
       handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
     // Only servers watch apps. App names are omitted, because the metrics need no authentication.

@@ -34,10 +34,12 @@ export interface OutageWatch {
 const POLL_MS = 10_000
 /** After a poll the leader waits this multiple of the poll's duration, which bounds the load in a large cluster. */
 const REST_TIMES = 10
-/** Replaces REST_TIMES while an outage is suspected or a member is unreachable. */
+/**
+ * The pause between polls, as a multiple of a poll's duration, while an outage is suspected or a member is unreachable.
+ */
 const URGENT_TIMES = 2
 const REST_MAX_MS = 60_000
-/** The interval of polls that also read all pods, which is needed to find apps that are at risk. */
+/** How often a poll also reads all pods, which is needed to find apps that still run but are at risk of an outage. */
 const FULL_POLL_MS = 60_000
 
 export const OUTAGES_CALL = peerCall({
@@ -54,7 +56,10 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   let state = outageStateOf(stored)
   let untold: RiskState['untold'] = new Map()
   let fullAt = 0
-  /** The durations of the last polls. The shortest is used, because a slow poll may have waited for an election. */
+  /**
+   * The durations of the last polls. The shortest sets the poll interval, because an etcd election
+   * can inflate the others.
+   */
   let tookMs = [0, 0, 0]
   let ledTerm: number | null = null
   let followedTerm: number | null = null
@@ -62,7 +67,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const lead = async (ending: AbortSignal): Promise<void> => {
     const seen = status()
     if (ledTerm !== seen.cluster.term) {
-      // Collect the other servers' outages, because this server may have been down when one was reported.
+      // A new leader fetches the app outages that other servers know, because it may have been down when they began.
       const others = liveServers(members(), { except: seen.self.id })
       const theirs = await Promise.all(
         others.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, ending)),
@@ -81,7 +86,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
     const apps = await firstResponse(liveServers(members(), { first: seen.self.id }), (id) =>
       itemsFrom(ask, id, APPS_CALL, { brief: !isFull }, ending),
     )
-    // The API is unavailable during an etcd election, which is often when apps fail, so outage timers keep running.
+    // If the Kubernetes API is unavailable, keep the outage timers running, because apps often fail at just that time.
     if (apps === null) {
       state = { ...state, mending: new Map() }
       return
@@ -99,7 +104,8 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
     const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
     if (theirs === null) return
-    // A new leader may not have collected the outages yet, so merge its first response instead of replacing.
+    // Merge a new leader's first outage list into the local list, because the new leader's list may
+    // still be incomplete.
     const { term } = status().cluster
     state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
     followedTerm = term

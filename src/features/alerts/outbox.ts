@@ -13,13 +13,18 @@ import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
 
 const FILE = 'events.json'
-/** The oldest events beyond this number are dropped. It covers months in a healthy cluster. */
+/**
+ * The maximum number of stored events. The oldest are dropped first. A healthy cluster takes months to reach the limit.
+ */
 const ENTRIES_MAX = 256
 
 const entrySchema = z.object({
   number: z.number().int().min(1),
   notice: clusterEventSchema,
-  /** Who delivered the event; null while it is pending. `nobody`: there was no webhook, or it was resolved first. */
+  /**
+   * Which machine delivered the event, or null if pending. `nobody` means no webhook was set, or
+   * the event was obsolete.
+   */
   sentBy: z.enum(['here', 'another', 'nobody']).nullable(),
 })
 export type OutboxEntry = z.infer<typeof entrySchema>

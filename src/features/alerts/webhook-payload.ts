@@ -66,7 +66,7 @@ function ntfyPayload(event: EventDocument): WebhookPayload {
     headers: {
       'content-type': 'text/plain; charset=utf-8',
       'x-title': headerText(titleOf(event)),
-      // Use the `x-` form, because some proxies set the `priority` header themselves.
+      // Use ntfy's `x-priority` header instead of `priority`, because some proxies set a `priority` header themselves.
       'x-priority': priority,
       'x-tags': tag,
     },

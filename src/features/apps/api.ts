@@ -16,7 +16,10 @@ export const APP_ROUTES = {
     answer: appsSchema.transform(({ apps }) => apps),
     timeoutMs: COMMAND_MS,
   }),
-  /** Lists the archives of `muster app apply --image`, and with `machines` also which machines have imported them. */
+  /**
+   * Lists the image archives uploaded by `muster app apply --image`. With `machines`, also lists
+   * where they are imported.
+   */
   appImages: get('/v1/apps/images', 'read', {
     request: z.object({ machines: queryFlag }),
     answer: z.object({

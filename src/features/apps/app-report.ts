@@ -34,7 +34,7 @@ export const appStateSchema = z.object({
 export type AppState = z.infer<typeof appStateSchema>
 
 export const appReportSchema = appStateSchema.extend({
-  /** Null unless the objects were requested and a server can parse the manifest. */
+  /** The app's Kubernetes objects. Null if they were not requested, or if no server could parse the manifest. */
   objects: z.array(appObjectSchema).readonly().nullable(),
   /** The objects that were deleted, or taken over by another app. Absent unless a server checked the applied app. */
   strays: z.array(straySchema).readonly().optional(),

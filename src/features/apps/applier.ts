@@ -9,7 +9,7 @@ import type { Verdict } from './refusals.ts'
 export interface ManifestCheck {
   readonly api: Requests
   readonly node: string
-  /** Only the leader is guaranteed to have the latest version of the manifest. */
+  /** Whether this server is the leader. Only the leader is guaranteed to have the latest version of the manifest. */
   readonly isLeader: boolean
   /** The name of the manifest's Addon (k3s) or stack (k0s). */
   readonly owner: string
@@ -17,9 +17,11 @@ export interface ManifestCheck {
   /** When the file was written, in milliseconds since 1970. */
   readonly writtenAt: number
   content(): Promise<ManifestContent>
-  /** Returns how long the applier has been stuck at this stage. A different stage restarts the count. */
+  /**
+   * Returns how long k3s or k0s has made no progress on the manifest. Passing a different `stage` restarts the timer.
+   */
   stalledMs(stage: string): number
-  /** Touches the file so that the applier retries, at most once per minute. */
+  /** Updates the manifest file's mtime, at most once per minute, so that k3s or k0s tries to apply it again. */
   touch(): Promise<void>
 }
 

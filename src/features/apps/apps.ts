@@ -34,13 +34,17 @@ import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
 
 export interface Apps {
-  /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
+  /**
+   * Lists the apps.
+   * @param checked the app to check for missing Kubernetes objects, or ALL_APPS
+   */
   list(withObjects: boolean, checked?: string): Promise<AppReport[]>
   /** Makes Kubernetes reapply an unchanged manifest. Returns false unless this machine is a server. */
   applyAgain(app: PlannedManifest): Promise<boolean>
   /**
-   * Whether Kubernetes has objects of an app that is not in the plan, as after restoring a backup without manifests. A
-   * new manifest of that name would delete the objects that it lacks. False if no server responds.
+   * Whether Kubernetes has objects of an app that is not in the plan, as after restoring a backup without manifests.
+   * Applying a new manifest under that name would delete any of those objects that it does not list. Returns false if
+   * no server responds.
    */
   hasLeftovers(name: string): Promise<boolean>
   readonly peerCalls: readonly PeerCallHandler[]
@@ -142,7 +146,7 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
   const askLeftovers = async (name: string): Promise<boolean> => {
-    // The preceding call for the app list may have used up this member's rate limit.
+    // Wait first, because servers rate-limit each member, and this member has probably just requested the app list.
     await clock.sleep(ASK_AGAIN_MS)
     const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
     return found?.hasLeftovers ?? false
@@ -181,7 +185,10 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   const refreshBriefly = (): Promise<unknown> =>
     Promise.race([refresh(true), sleep(LIST_WAIT_MS, null, { ref: false })])
 
-  /** Readiness is not required, because a busy server is briefly not ready while its API usually still responds. */
+  /**
+   * Whether this machine is a server. Readiness is ignored, because a busy, unready server's API
+   * usually still responds.
+   */
   const isServer = (): boolean => status().self.role === 'server'
 
   const reportHere = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
@@ -240,7 +247,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     async applyAgain({ name, sha256 }) {
       if (!isServer()) return false
       applyAgainHere({ name, sha256 })
-      // Every k3s server applies its own files. In k0s only the elected controller does, so notify all servers.
+      // With k0s, notify all servers, because only the elected controller applies manifests. With k3s,
+      // every server does.
       const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
       await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true

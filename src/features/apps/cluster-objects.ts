@@ -24,7 +24,7 @@ export type StoredObject = z.infer<typeof storedSchema>
 
 type ObjectName = Omit<WantedObject, 'value'>
 
-/** Kubernetes copies a Service's labels to objects of these kinds. */
+/** The kinds that inherit a Service's labels, and so carry an app's label without being in its manifest. */
 const COPIES = ['Endpoints', 'EndpointSlice']
 
 /** Reads objects of any kind. It caches API discovery, so create a new instance for each check. */
@@ -33,7 +33,7 @@ export class ClusterObjects {
   readonly #defaultNamespace: string | null
   readonly #resources = new Map<string, Promise<readonly Resource[]>>()
 
-  /** @param defaultNamespace the namespace for objects that specify none, or null if the applier has no default */
+  /** @param defaultNamespace the namespace for objects that specify none, or null if k3s or k0s has no default */
   constructor(api: Requests, defaultNamespace: string | null) {
     this.#api = api
     this.#defaultNamespace = defaultNamespace
@@ -57,7 +57,7 @@ export class ClusterObjects {
     const place = await this.#placeOf(object)
     if ('error' in place) return `${about}: ${place.error}`
     const isNew = (await this.stored(object)) === null
-    // A real create fails if resourceVersion is set, but a dry run skips that check.
+    // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
     if (isNew && (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== '')
       return `${about}: resourceVersion should not be set on objects to be created`
     try {
@@ -66,7 +66,7 @@ export class ClusterObjects {
       return null
     } catch (error) {
       if (!(error instanceof KubernetesApiError) || error.status === null) throw error
-      // A conflict on create means that the applier has just created the object.
+      // A conflict on create is not an error, because it means that k3s or k0s has just created the object.
       return error.status === 409 && isNew ? null : `${about}: ${error.message}`
     }
   }
@@ -75,7 +75,7 @@ export class ClusterObjects {
   async anyLabelled(label: string): Promise<string | null> {
     const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
-      // An aggregated API, such as the metrics server, may be down.
+      // Tolerate discovery errors, because an aggregated API, such as the metrics server, may be down.
       const resources = await this.#resourcesOf(apiVersion).catch(() => [])
       for (const { name, kind, verbs } of resources) {
         if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue

@@ -12,7 +12,7 @@ export const IMAGES_CALL = peerCall({
   item: imageReportSchema,
   isRoutine: true,
 })
-/** In a larger cluster only this many machines are asked. Pods on the other machines wait for their image. */
+/** The maximum number of machines that are asked about their imported images. Any others import them unmonitored. */
 const MACHINES_MAX = 32
 
 /** Asks the reachable members. The report is null if a member does not respond. */

@@ -1,6 +1,6 @@
 /**
- * Checks whether k0s has applied a manifest (its pkg/applier). k0s only annotates each object, emits no events, and
- * stops after ten attempts. So muster finds the error with a dry run, and makes k0s retry.
+ * Checks whether k0s has applied a manifest (k0s source: pkg/applier). k0s emits no events and gives up after ten
+ * attempts, so muster finds the error with a dry run and then makes k0s retry.
  */
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
@@ -11,7 +11,9 @@ import type { Verdict } from './refusals.ts'
 
 export const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
-/** How long k0s may make no progress. It starts 1 s after a change, and waits up to 5 s for each new kind. */
+/**
+ * k0s counts as stalled after this long without progress. Its normal delays are 1 s per change and 5 s per new kind.
+ */
 const STALL_MS = 8_000
 
 export async function readStack(check: ManifestCheck): Promise<Verdict> {

@@ -1,6 +1,6 @@
 /**
- * Checks whether k3s has applied a manifest (its pkg/deploy/controller.go). The Addon has the checksum of the last
- * version that was applied completely, and events explain why a later version failed.
+ * Checks whether k3s has applied a manifest (k3s source: pkg/deploy/controller.go). k3s' Addon object has the checksum
+ * of the last version that was applied completely, and events explain why a later version failed.
  */
 
 import * as z from 'zod'
@@ -12,7 +12,10 @@ import { REPLACED, type Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
-/** How long to wait for an event. k3s scans its files every 15 s, but throttles repeated events to one in 5 minutes. */
+/**
+ * How long to wait for k3s to report a manifest error as an event, before looking for the error with a dry run. k3s
+ * scans its manifests every 15 s, but repeats an event only every 5 minutes.
+ */
 const EVENT_WAIT_MS = 40_000
 
 const addonSchema = z.object({
@@ -27,12 +30,15 @@ export async function readAddon(check: ManifestCheck): Promise<Verdict> {
   const isStalled = check.stalledMs('') >= EVENT_WAIT_MS
   const reason = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
   if (reason !== null && addon !== null) await noteHalfApplied(check, addon)
-  // k3s skips an unmodified file that it has applied once, even if the Addon has since been deleted.
+  // Touch the manifest file, because k3s never reapplies an unmodified file, even if its Addon object was deleted.
   if (reason === null && isStalled && check.isLeader) await check.touch()
   return { kind: 'missing', reason }
 }
 
-/** Returns k3s' latest error. Events name no version, so only this server's events newer than the file count. */
+/**
+ * Returns k3s' latest error for a manifest. Only events from this server that are newer than the manifest file count,
+ * because an event does not say which version of the file it is about.
+ */
 async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<string | null> {
   const fieldSelector = `involvedObject.kind=Addon,involvedObject.name=${owner}`
   const path = '/api/v1/namespaces/kube-system/events'
@@ -42,7 +48,8 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
     .filter(({ at }) => at > writtenAt)
     .sort((a, b) => b.at - a.at)
   const failure = fresh.find(({ reason }) => reason.endsWith('ManifestFailed'))
-  // A failure counts only if an attempt started after the write. Otherwise it may concern the previous version.
+  // An apply error counts only if k3s began applying after the file was written. Otherwise it may
+  // be about the old file.
   const hasBegun = fresh.some(({ reason }) => reason === 'ApplyingManifest')
   if (failure === undefined || (failure.reason === 'ApplyManifestFailed' && !hasBegun)) return null
   const success = fresh.find(({ reason }) => reason === 'AppliedManifest')
@@ -72,7 +79,8 @@ async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
 
 /**
  * Records a partially applied manifest in its Addon. k3s creates what it can of a rejected manifest, but leaves the
- * Addon unchanged. It would then skip a rollback to the previous version, and never prune the newly added kinds.
+ * Addon unchanged. Without this record, k3s would skip a rollback to the previous version, and never prune the newly
+ * added kinds.
  *
  * Kinds whose CustomResourceDefinition is gone are dropped, because k3s would fail on them forever.
  */
@@ -107,7 +115,7 @@ export async function forgetAddon(api: Requests, owner: string, sha256: string):
   await api.request('PATCH', `${ADDONS}/${owner}`, { metadata: { resourceVersion }, spec: { checksum: '' } })
 }
 
-/** Whether the Addon lists any kinds. The list is empty after `muster app remove` has deleted the objects. */
+/** Whether the app's k3s Addon still tracks any object kinds. It tracks none after `muster app remove`. */
 export async function addonHasObjects(api: Requests, owner: string): Promise<boolean> {
   const addon = await readObject(api, `${ADDONS}/${owner}`, addonSchema)
   return (addon?.metadata.annotations[KINDS] ?? '') !== ''

@@ -35,14 +35,14 @@ export interface ReadingServer {
 }
 
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
-/** The check interval by state. A user may be waiting for a pending or refused manifest. */
+/** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
-/** Checks slow down after this time, because checking a large manifest takes many requests. */
+/** A manifest that is still unapplied after this long is checked less often, because a check can take many requests. */
 const SLOW_AFTER_MS = 2 * 60_000
 const SLOW_CHECK_MS = 15_000
 /** A pending manifest counts as refused after this time, which is enough to pull an admission webhook's images. */
 const PENDING_MAX_MS = 10 * 60_000
-/** The minimum interval between forced retries. k0s' own ten attempts take about this long. */
+/** The minimum interval between forced retries of a manifest. k0s needs about this long for its own ten attempts. */
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
@@ -55,7 +55,7 @@ interface Tracked extends PlannedManifest {
   /** The parsed manifest. It is released once applied, because it takes several times the file's size in memory. */
   content: Promise<ManifestContent> | null
   objects: readonly KnownObject[] | null
-  /** True if a user asked to reapply the manifest, and the applier has not been triggered yet. */
+  /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
   isWantedAgain: boolean
 }
 
@@ -155,7 +155,8 @@ export class ReadBack {
     const { path, owner } = placeOf(kind, app.name)
     const { sha256 } = app
     const isInPlace = async (): Promise<boolean> => (await this.#checksums.sha256(path)) === sha256
-    // Read the immutable copy in the store, because the file in the manifest directory can vanish at any time.
+    // Read the manifest from muster's content store, because the copy in the k3s or k0s directory can
+    // vanish at any time.
     const stored = (await isInPlace()) ? await this.#options.find(sha256) : null
     if (stored === null) {
       app.missingSince = app.stalled = null

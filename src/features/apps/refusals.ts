@@ -24,7 +24,8 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
-  // A missing kind that only an earlier version used is transient, because muster removes it from the Addon.
+  // An unknown kind is a transient error if the current manifest no longer uses that kind, because muster then removes
+  // the kind from k3s' Addon object.
   const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
   const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
@@ -36,7 +37,7 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
 /** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
 export function shownReason(reason: string, { objects, fault }: ManifestContent): string {
   const redacted = secretValues(objects).reduce(
-    // Redact a short value only in quotes, because it would also match inside ordinary words.
+    // Redact a short secret only where it is quoted, because it could also match part of an ordinary word.
     (text, value) =>
       value.length < 4 ? text.replaceAll(`"${value}"`, REDACTED) : text.replaceAll(value, REDACTED),
     reason,
@@ -50,7 +51,7 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
     )
   // Drop an unclosed quote, because a truncated error may end in the middle of a secret value.
   const whole = flat.split('"').length % 2 === 0 ? `${flat.slice(0, flat.lastIndexOf('"'))}…` : flat
-  // The secrets of an unparsable manifest are unknown, so drop everything from the first quote.
+  // If the manifest cannot be parsed, its secret values are unknown, so cut the error text at the first quotation mark.
   const shown = fault === null ? whole : `${fault} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
   return redactSecrets(shown).slice(0, REASON_MAX)
 }

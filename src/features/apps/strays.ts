@@ -1,4 +1,7 @@
-/** Finds objects of an applied app that were deleted or taken over. k3s and k0s never recheck an unchanged manifest. */
+/**
+ * Finds objects that were deleted or taken over by another app after their manifest was applied. k3s and k0s do not
+ * notice this, because they never recheck an unchanged manifest.
+ */
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { AppObject, Stray } from './app-report.ts'
@@ -6,7 +9,7 @@ import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { STACK } from './k0s-stacks.ts'
 import type { WantedObject } from './manifest-content.ts'
 
-/** What is remembered of an object once its manifest is applied. */
+/** The details of an applied Kubernetes object that are needed to check later whether it still exists. */
 export interface KnownObject {
   readonly object: AppObject
   readonly apiVersion: string

@@ -31,7 +31,7 @@ export type BackupDocument = Inferred<typeof backupSchema>
 export const backupListSchema = documentOf({
   /** The backups, newest first. */
   backups: z.array(backupSchema),
-  /** The servers and destinations that could not be listed. */
+  /** The servers and external destinations whose backups could not be listed, each with the reason. */
   silent: z.array(z.object({ name: z.string(), why: z.string() })),
 })
 
@@ -49,7 +49,7 @@ export const backupAnswerSchema = outcomeOf(
     backup: backupSchema,
     /** The servers and destinations that did not get a copy. Older releases omit this field. */
     missing: z.array(z.object({ name: z.string(), why: z.string(), hint: z.string() })).default([]),
-    /** Present only when a Kubernetes backup was unpacked for a restore. */
+    /** The manifests that the restore would apply. Present only if a Kubernetes backup was unpacked for a restore. */
     takeover: takeoverSchema.optional(),
   }),
 )

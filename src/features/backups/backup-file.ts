@@ -43,7 +43,7 @@ const SALT_BYTES = 32
 /** A fixed nonce is safe, because each file has its own key. */
 const NONCE = Buffer.alloc(12)
 const SECRETS_MAX = 64 * 1024
-/** Fits 32 manifests of 8 MiB in base64, even if they do not compress. */
+/** The size limit of a backup's settings section. It fits 32 incompressible manifests of 8 MiB each in base64. */
 const SETTINGS_MAX = 384 * 1024 ** 2
 
 export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
@@ -71,7 +71,9 @@ export const backupHeaderSchema = z.object({
 export type BackupHeader = z.infer<typeof backupHeaderSchema>
 
 export interface CheckedBackup {
-  /** The SHA-256 of the header. It identifies the file, because the salt is random and GCM covers the header. */
+  /**
+   * The backup's ID: the SHA-256 of its header. The header has a random salt, and is authenticated with the content.
+   */
   readonly id: Digest
   readonly about: BackupHeader
   /** The size of the whole file. */
@@ -79,7 +81,7 @@ export interface CheckedBackup {
 }
 
 interface WithSettings {
-  /** The cluster's settings. Null in backups of plain etcd, and in backups from before release 15. */
+  /** The cluster's settings. Null in backups of plain etcd, and in backups from early muster releases. */
   readonly settings: SavedSettings | null
 }
 
@@ -200,7 +202,7 @@ export async function readBackupHeader(path: string): Promise<CheckedBackup> {
 
 async function opened(path: string, what: string): Promise<FileHandle> {
   try {
-    // Opening a FIFO would block until another process writes to it.
+    // Open only regular files, because opening a FIFO would block until another process writes to it.
     if ((await stat(path)).isFile()) return await open(path, 'r')
   } catch (error) {
     throw unreadable(what, error)

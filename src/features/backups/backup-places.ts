@@ -33,7 +33,7 @@ export class BackupPlaces {
     this.external = new ExternalCopies(destinations, this.local, settings.keep, options)
   }
 
-  /** Enables transfers from other servers, once the network is open. */
+  /** Enables backup transfers from other servers. Call it once the peer-to-peer network has started. */
   join(streams: Streams): void {
     this.#streams = streams
   }
@@ -58,7 +58,7 @@ export class BackupPlaces {
     const { local, external } = this
     const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
     if (cluster === null) return listBackups([own, ...external.places], [])
-    // Servers refuse to list their backups to an agent.
+    // Ask the other servers only if this machine is a server, because they refuse to list their backups to an agent.
     return isServer(cluster)
       ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
       : listBackups([own, ...external.places], cluster.servers)

@@ -2,7 +2,7 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupError } from './backup-errors.ts'
 
-/** Reported by clusters that were formed before daily backups became the default. */
+/** The status problem for a cluster that has no backup schedule because it predates the default of daily backups. */
 export const UNSCHEDULED: HostProblem = {
   code: 'backup.unscheduled',
   severity: 'info',
@@ -11,7 +11,10 @@ export const UNSCHEDULED: HostProblem = {
   hint: 'write `muster: {backups: {every: 24h}}` into the configuration of all servers, or `every: 0s` to hide this message',
 }
 
-/** @param lateMs the age of the newest backup, Infinity if there is none, or null if no backup is overdue */
+/**
+ * Builds the status problems of datastore backups.
+ * @param lateMs null if no backup is overdue; otherwise the age of the newest backup, or Infinity if there is none
+ */
 export function backupProblems(
   lateMs: number | null,
   failure: string | null,

@@ -100,15 +100,18 @@ export interface Backups {
   /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if it is not unpacked here. */
   hold(id: Digest): Promise<readonly Manifest[] | null>
   /**
-   * Saves one backup per rollout, before the first server changes. A failure is only logged, because the rollout takes
-   * its own snapshot and may be the fix for that failure.
+   * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
+   * rollout, because the rollout takes its own datastore snapshot and may fix the cause of the failure.
    */
   beforeChange(rollout: string): Promise<void>
-  /** Saves a backup that counts as scheduled, so that retention deletes no manual backup because of it. */
+  /** Saves a backup before a cluster shutdown. Retention counts it as scheduled, so it displaces no manual backup. */
   beforeShutdown(): Promise<SavedBackup>
-  /** Makes a backup that has its own retention. Its name must begin with `new-volume-` for 0.3.0 to know that. */
+  /**
+   * Saves a backup after an app has changed. Retention counts these backups separately. Their names must begin with
+   * `new-volume-`, because muster 0.3.0 recognizes them by that prefix.
+   */
   afterAppChange(): Promise<SavedBackup>
-  /** The names of the folder and the bucket. Empty if automatic backups are off, or the datastore is external. */
+  /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
   /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
   newest(): { readonly at: number | null } | null
@@ -163,7 +166,8 @@ export function startBackups(options: BackupOptions): Backups {
     async stop() {
       stopPolling()
       stopping.abort(new Error('the daemon stops'))
-      // Cancelled work leaves a temporary file, which the next attempt replaces.
+      // Wait only briefly for a running backup. An interrupted backup leaves just a temporary file,
+      // which is later replaced.
       await Promise.race([places.jobs.idle(), sleep(STOP_WAIT_MS, undefined, { ref: false })])
     },
   }

@@ -13,7 +13,7 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 /** The default schedule, which equals `every: 24h`. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
-/** `new` means that this machine has no cluster yet. If it takes part in forming one, the value becomes `daily`. */
+/** The stored default. `new` means this machine has no cluster yet, and changes to `daily` if it helps to form one. */
 type Note = 'new' | 'daily'
 
 export class DefaultSchedule {

@@ -18,7 +18,7 @@ interface Cluster {
 }
 
 const CHECK_MS = 10 * 60_000
-/** The interval while a destination is known to lack a backup. */
+/** How often an upload is retried while an external destination is known to lack a backup. */
 const RETRY_MS = 60_000
 
 export async function applyRetention(
@@ -117,7 +117,8 @@ export class ExternalCopies {
       this.#recordFailure(place, left, error)
     }
     if (!isChanged) return
-    // Credentials may lack delete permission on purpose, with a bucket lifecycle rule removing old backups.
+    // Deletion may fail by design: some users deny it to the credentials, and expire backups with a
+    // bucket lifecycle rule.
     await applyRetention(place, cluster, this.#keep, this.#context).catch((error: unknown) =>
       log('info', 'backup.not-removed', { place: place.name, message: errorText(error) }),
     )

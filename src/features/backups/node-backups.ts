@@ -22,7 +22,7 @@ export async function prepareRestore(
   backups: Pick<Backups, 'hold'>,
 ): Promise<Command | CommandAnswer> {
   if (command.verb !== 'restore' || self === undefined) return command
-  // Another machine's disk cannot be checked from here, and without the backup its restore would wait forever.
+  // Refuse to restore on another server: if the backup were not unpacked there, the restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
     return no('this machine cannot check whether another server has unpacked the backup', hint)

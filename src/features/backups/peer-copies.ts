@@ -37,7 +37,7 @@ export class PeerCopies {
     this.#stopped = stopped
   }
 
-  /** The monotonic time at which `catchUp` last finished, or -Infinity if it never did. */
+  /** The monotonic time at which this server last finished fetching missed backups, or -Infinity if it never did. */
   get caughtUpAt(): number {
     return this.#caughtUpAt
   }
@@ -109,7 +109,8 @@ export class PeerCopies {
     const part = join(work, `${name}.copy`)
     try {
       await makeDirectoryDurably(work)
-      // The disk holds the download and its copy in the folder at once.
+      // Require twice the backup's size, because the download and its copy in the backup directory
+      // exist at the same time.
       await needSpace(work, 2 * backup.bytes, name)
       await peer.fetch(name, part)
       const checked = await checkBackup(part, name)

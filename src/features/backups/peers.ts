@@ -16,13 +16,13 @@ import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
 
 const PROTOCOL = '/muster/backups/2'
 const LIST = '*'
-/** A pseudo file name that asks whether daily backups are the cluster's default. */
+/** A special file name that a server requests to find out whether daily backups are the cluster's default. */
 const DAILY = '+'
 const LIST_BYTES_MAX = 256 * 1024
 const LIST_MAX = 128
 /** The timeout for the response, and for each further chunk. */
 const ANSWER_MS = 30_000
-/** The timeout for an offer. The peer copies the backup before it responds. */
+/** The timeout for asking a peer to copy a backup. It is long, because the peer responds only after copying. */
 const OFFER_MS = 120_000
 /** The delay before retrying a server that has reached its limit of concurrent transfers. */
 const BUSY_MS = 1_000
@@ -66,7 +66,8 @@ export async function serveBackups(
     look: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // A status query for an unknown backup is an offer from its creator, so fetch the backup before responding.
+      // A server announces a new backup by asking whether this server has it. If it is missing, fetch
+      // it before responding.
       if (given === null && from === null) {
         await catchUp()
         given = await find(file)

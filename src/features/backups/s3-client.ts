@@ -38,7 +38,7 @@ export interface BucketClient {
     prefix: string,
     after: string | null,
   ): Promise<{ objects: BucketObject[]; folders: string[]; next: string | null } | null>
-  /** @param range `to` is inclusive */
+  /** Reads an object, or a byte range of it. `range.to` is inclusive. */
   read(key: string, range?: { readonly from: number; readonly to?: number }): Promise<Readable>
   write(key: string, body: Readable | Uint8Array): Promise<void>
   remove(key: string): Promise<void>
@@ -123,7 +123,7 @@ export function openBucket(options: BucketOptions): BucketClient {
         tag: ETag,
       }))
       const folders = (page.CommonPrefixes ?? []).flatMap((one) => one.Prefix?.slice(Prefix.length, -1) ?? [])
-      // Some servers send an empty token with the last page.
+      // Treat an empty continuation token as the end of the list, because some S3 servers send one with the last page.
       return { objects, folders, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
     },
     async read(Key, range) {

@@ -26,13 +26,15 @@ export interface S3Options {
   readonly signal: AbortSignal
 }
 
-/** The limit on list pages of 1,000 objects each. A prefix with more objects holds other data than backups. */
+/** The maximum number of pages in a bucket listing, at 1,000 objects each. Backups alone never fill that many. */
 const PAGES_MAX = 16
 
 export class S3Destination implements BackupDestination {
   readonly #options: S3Options
   readonly #candidates: readonly BucketAddress[]
-  /** The bucket and prefix. This is the most likely interpretation of the URL until the endpoint confirms one. */
+  /**
+   * The bucket and prefix from the URL. An S3 URL can be ambiguous, so this is a guess until the endpoint confirms it.
+   */
   #at: BucketAddress
   #isFound = false
   /** Caches the backup headers by object key and ETag. */
@@ -150,7 +152,7 @@ export class S3Destination implements BackupDestination {
     }
   }
 
-  /** Tries each interpretation of the URL, and uses the first one that names a bucket. */
+  /** Finds the bucket by trying each way to split the URL into endpoint, bucket and prefix. */
   async #find(): Promise<void> {
     const refusals: unknown[] = []
     for (const at of this.#candidates) {
@@ -164,7 +166,7 @@ export class S3Destination implements BackupDestination {
         this.#isFound = true
         return
       } catch (error) {
-        // An unreachable endpoint says nothing about which interpretation of the URL is right.
+        // Rethrow a connection error, because it does not show that the bucket name was guessed wrongly from the URL.
         if (refusals.length === 0 && !isRefusal(error)) throw error
         refusals.push(error)
       }
@@ -231,7 +233,7 @@ async function firstBytes(bucket: BucketClient, key: string, size: number): Prom
   let bytes = Buffer.alloc(0)
   for await (const chunk of await bucket.read(key, { from: 0, to: Math.min(size, HEADER_MAX) - 1 })) {
     bytes = Buffer.concat([bytes, chunk as Buffer])
-    // Servers without range support send everything.
+    // Stop after the backup's header, because an S3 server without range support sends the whole object.
     if (bytes.length >= HEADER_MAX) break
   }
   return bytes

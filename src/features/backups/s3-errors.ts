@@ -4,7 +4,7 @@ import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 
-/** The shape of an AWS SDK error. `instanceof` does not work across bundles. */
+/** The fields of an AWS SDK error. Errors are matched by shape, because `instanceof` fails across separate bundles. */
 interface Refusal extends Error {
   readonly Region?: string
   readonly Endpoint?: string
@@ -29,7 +29,7 @@ interface Asked {
   readonly keysFile: string
 }
 
-/** See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
+/** Returns a hint for an S3 error code. See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
 function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked): string | null {
   switch (name) {
     case 'InvalidAccessKeyId':

@@ -48,7 +48,7 @@ export class BackupSaver {
     const made = this.#places.jobs.run(() =>
       this.#make(nameFor('before-change', this.#options.clock.now()), true),
     )
-    // The rollout does not wait for the copies.
+    // Copy the backup to the other locations in the background, so that the rollout is not delayed.
     void this.#replicate(made).catch((error: unknown) =>
       this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
     )
@@ -73,10 +73,12 @@ export class BackupSaver {
     await makeDirectoryDurably(work)
     try {
       const before = (await local.list()).map(({ about }) => about.bytes)
-      // The disk holds the snapshot and its backup at once.
+      // Require twice the largest earlier snapshot's size, because the snapshot and its encrypted copy
+      // exist at the same time.
       await needSpace(work, 2 * Math.max(0, ...before), name)
       const taken = await distribution.save(work)
-      // Read the settings after the snapshot, so that a restore never applies manifests older than its data.
+      // Read the manifests after taking the etcd snapshot, so that a restore never applies manifests
+      // older than the data.
       const { id: genesis, network, self, kind, kubernetes } = this.#places.cluster()
       const saved = kubernetes && (await settingsToSave(kind, kubernetes, content.find))
       const about = { name, at, cluster: genesis, network, node: self.name, kind, isScheduled }

@@ -16,7 +16,7 @@ export const savedSettingsSchema = z.object({
       }),
     )
     .max(MANIFESTS_MAX),
-  /** The k3s flags that cannot change after bootstrap, without dashes. The value of an absent flag is unknown. */
+  /** The values of the k3s flags that cannot change after bootstrap, by flag name. A missing entry means "unknown". */
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
   /** The servers' arguments; null if they are not known. */
   args: z.array(z.string()).nullable(),

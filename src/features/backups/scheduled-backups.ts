@@ -68,7 +68,8 @@ export class ScheduledBackups {
     this.#wasReady ||= cluster.isReady
     if (!cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
-    // A running save uploads the missing copies itself. Do not await: a slow upload must not delay a due backup.
+    // Retry missed uploads, unless a running backup will do so. Do not await them, so that they
+    // cannot delay a due backup.
     if (!this.#saver.isSaving) void this.#places.external.retryMissing(cluster)
     const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#state?.failure ?? null)
     if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_MS) return
@@ -86,7 +87,7 @@ export class ScheduledBackups {
   problems(): HostProblem[] {
     if (this.#state === null) return []
     const { schedule, seen, failure, isUnscheduled } = this.#state
-    // A datastore that has never been ready has nothing to back up, and is reported by other problems.
+    // Report no overdue backup if the datastore has never been ready, because there was nothing to back up.
     const isTooEarly = !this.#wasReady && seen.length === 0
     const late =
       schedule === null || isTooEarly ? null : overdueMs(schedule, seen, this.#since(), this.#clock.now())
@@ -98,7 +99,7 @@ export class ScheduledBackups {
   }
 
   async #saveInOwnTurn(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
-    // Another server may already have saved the due backup.
+    // Fetch the other servers' backups first, because one of them may already have saved the backup that is due.
     await this.#peers.catchUp()
     const due = dueSince(schedule, await this.#stored(cluster), this.#clock.now())
     const alive = cluster.servers.filter((server) => server.alive).map(({ id }) => id)

@@ -24,15 +24,15 @@ import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
   /**
-   * The manifests to apply after the restore. The list is empty if the backup does not record them, because a different
-   * version of a manifest would delete the restored objects that it lacks.
+   * The manifests to apply after the restore. The list is empty if the backup does not record them, because applying a
+   * different version of a manifest could delete restored objects.
    */
   readonly manifests: readonly Manifest[]
   /** Whether the backup records its manifests. */
   readonly isKnown: boolean
   /** The cluster's manifests before the restore. */
   readonly present: readonly Manifest[]
-  /** Warnings about other differences, shown before the user confirms. */
+  /** Warnings about differences between the backup's settings and the cluster's, shown before the user confirms. */
   readonly remarks: readonly string[]
 }
 
@@ -43,7 +43,7 @@ export interface RestoringCluster {
   readonly isSame: boolean
 }
 
-/** Compares a backup's settings with the cluster's. Throws a BackupError if their bootstrap flags conflict. */
+/** Compares a backup's settings with the cluster's. Throws a BackupError if an immutable k3s flag differs. */
 export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluster, what: string): Takeover {
   const isFixed = cluster.kind === 'k3s' && !cluster.isSame
   const unknown = isFixed ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, what) : []
@@ -68,7 +68,9 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
   }
 }
 
-/** Throws if a bootstrap flag differs. Returns this cluster's flags for which the backup records no value. */
+/**
+ * Throws if an immutable k3s flag differs between backup and cluster. Returns the flags that the backup did not record.
+ */
 function checkFixedFlags(
   fixed: SavedSettings['fixed'],
   { server }: KubernetesSettings,

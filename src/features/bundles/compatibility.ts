@@ -20,7 +20,8 @@ export interface Incompatibility {
 
 /**
  * Returns why a bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the configured
- * files, or the machines would wait for them forever. Afterwards it may bring files for a later upgrade.
+ * files, or the machines would wait for them forever. Once the cluster exists, a bundle may contain other files for a
+ * later upgrade.
  */
 export function findIncompatibility(
   manifest: BundleManifest,

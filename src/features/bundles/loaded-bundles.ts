@@ -89,7 +89,8 @@ export function startBundles(options: BundlesOptions): Bundles {
     for (const { sha256, size } of filesOf(manifest)) if ((await content.find(sha256)) === null) bytes += size
     const next = withNext(manifest)
     const spare = bytesWithout(kept, next)
-    // Delete the oldest bundle before loading only if that is necessary, and frees enough space.
+    // If the disk is too full, delete the oldest bundle first, but only if deleting it frees enough
+    // space for the new one.
     await room(stateDirectory, bytes - spare, path)
     await room(stateDirectory, bytes, path).catch(() => keep(next))
     await room(stateDirectory, bytes, path)

@@ -13,9 +13,11 @@ import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const MANIFEST = 'muster-bundle.json'
-/** The limit allows for three binaries, 16 image archives, 32 manifests and several OS images. */
+/**
+ * The maximum number of files in a bundle: enough for 3 binaries, 16 image archives, 32 manifests and some OS images.
+ */
 export const FILES_MAX = 96
-/** The limit allows for a tarball and a Debian package for each architecture. */
+/** The maximum number of muster packages in a bundle: enough for a tarball and a Debian package per architecture. */
 const PACKAGES_MAX = 8
 
 const common = {
@@ -65,7 +67,7 @@ export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
 
 export const fileWantedSchema = z.strictObject({
   name: z.string().min(1).max(200),
-  /** If null, the checksum comes from the newest bundle on this machine that has a file of this name. */
+  /** The file's checksum. If null, it is looked up by file name in this machine's bundles, newest first. */
   sha256: z
     .string()
     .regex(/^[0-9a-f]{64}$/)

@@ -36,7 +36,8 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
     }
     const file = filesOf(manifest).find((each) => each.path === name)
     if (file === undefined || seen.has(name)) continue
-    // Disk space was checked only for the size in the manifest.
+    // Reject a size that differs from the bundle's manifest, because free disk space was checked only
+    // for the listed size.
     if (length !== file.size)
       throw damaged(path, new Error(`${name} has ${length} bytes, but its list says ${file.size}`))
     const found = await reader.take(file, pieces)

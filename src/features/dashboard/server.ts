@@ -71,7 +71,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   const wanted = (): string[] => {
     if (port === 0 || isClosed) return []
     const named = [...new Set(listen)]
-    // A wildcard listener already covers the mesh address.
+    // Do not listen separately on the mesh address if a wildcard address such as 0.0.0.0 already covers it.
     return meshAddress === null ||
       named.some((address) => WILDCARDS.includes(address)) ||
       named.includes(meshAddress)

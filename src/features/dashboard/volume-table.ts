@@ -13,10 +13,11 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
   const ago = (at: number): Html => html`${durationText(now.getTime() - at)} ago`
   const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
-    // Daemons up to 0.3.0 do not report this field.
+    // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN
     if (offSite !== null) return html`${ago(offSite.at)} <small>${offSite.place}</small>`
-    // The first place is the backup server. A copy elsewhere may be damaged, or lack the app's datastore backup.
+    // `places` starts with the backup server, so any further entry is an off-site copy. That copy counts as incomplete
+    // here, because it is damaged or has no matching datastore backup.
     return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
   }
   const rows = listing.volumes.map((volume) => {

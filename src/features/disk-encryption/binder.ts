@@ -1,4 +1,4 @@
-/** Updates the bindings in this machine's LUKS2 header. A new binding is stored only after a test decryption. */
+/** Updates this disk's Clevis bindings (LUKS2 key slots tied to an unlock server). New bindings are tested first. */
 
 import { readFile } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -22,7 +22,10 @@ const FULL_TEST_MS = 24 * 3_600_000
 export interface BinderOptions {
   readonly places: DiskPlaces
   clusterView(): Omit<ClusterView, 'tang'>
-  /** The configured Tang servers. Null keeps the current ones, so that a broken cloud-config changes no binding. */
+  /**
+   * Returns the configured Tang servers, or null if the cloud-config is invalid. The disk then
+   * keeps its current servers.
+   */
   tang(): readonly UnlockServer[] | null
   askOffer(id: string): Promise<Offer>
   readonly signal: AbortSignal

@@ -18,7 +18,10 @@ export const offerSchema = z.object({
 })
 export type Offer = z.infer<typeof offerSchema>
 
-/** A placeholder that curl maps to a member's current IP address. Clevis stores the URL, but DHCP changes addresses. */
+/**
+ * A placeholder URL, which curl is told to resolve to a member's current IP address. A real address cannot be used,
+ * because Clevis stores the URL permanently and DHCP addresses change.
+ */
 const MEMBER_URL = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
 /** curl settings for Clevis, which otherwise waits indefinitely for a server that does not respond. */
 const CURL = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'

@@ -1,4 +1,4 @@
-/** Maintains an encrypted machine's own bindings and its Tang keys for other members, and reports disk problems. */
+/** Keeps this machine's disk bound to unlock servers, holds Tang keys for other members, and reports disk problems. */
 
 import { hostname } from 'node:os'
 import { errorText } from '../../core/base/error-text.ts'
@@ -125,7 +125,10 @@ export class EncryptedDisk {
     ]
   }
 
-  /** Vetoes a member's departure if it could lock another member out of its disk. Unreachable members may leave. */
+  /**
+   * Refuses to let a member leave if another member could then not unlock its disk. Unreachable
+   * members may always leave.
+   */
   async departureVeto(id: string): Promise<Veto | null> {
     const { self, plan, members } = this.#options
     const others = await this.#askAll(this.#clusterView().others, true)

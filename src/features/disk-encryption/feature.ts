@@ -1,4 +1,7 @@
-/** Connects an encrypted disk to the daemon's other parts. An unencrypted machine only checks departures. */
+/**
+ * Adds disk encryption to the daemon. On an unencrypted machine it only checks how removing a
+ * member affects other disks.
+ */
 
 import { EXPOSURE_HINT, encryptionOf, exposureIn, updateUnencryptedCopy } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -20,7 +23,7 @@ const NOT_ENCRYPTED: HostProblem = {
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {
   const { driver, standIn } = context
-  // The recovery system does not manage bindings, because its state is lost at the next boot.
+  // Do not manage LUKS key slots from the recovery system, because that system loses its state at the next boot.
   if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
     return {

@@ -13,7 +13,9 @@ const BROADCASTS = 20
 const PAUSE_MS = 250
 const ANSWERS_MAX = 8
 
-/** Whether an interface is backed by hardware. Mesh and Kubernetes interfaces do not exist while the disk is locked. */
+/**
+ * Whether an interface is backed by hardware. Only those count, because mesh and pod interfaces appear after unlocking.
+ */
 function isPhysical(name: string): boolean {
   if (/^(en|eth)/.test(name)) return true
   const folder = `/sys/class/net/${name}`
@@ -28,7 +30,10 @@ export const lanAddresses = () =>
     isPhysical(name.replace(/:.*/, '')) ? addresses.map((address) => ({ ...address, name })) : [],
   )
 
-/** Returns the responding hosts in URL syntax. Link-local IPv6 also works while the DHCP server is still booting. */
+/**
+ * Broadcasts for a Tang key, and returns the responders as URL hosts. It also uses link-local
+ * IPv6, which needs no DHCP.
+ */
 export async function findUnlockServer(key: string, signal: AbortSignal): Promise<string[]> {
   const found = new Set<string>()
   await using four = createSocket('udp4')

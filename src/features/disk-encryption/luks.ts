@@ -13,11 +13,11 @@ import type { Binding } from './core/unlock-servers.ts'
 import { runTool } from './tools.ts'
 
 export const RECOVERY_SLOT = 0
-/** The key slots for bindings and the clear key. Slots 1 to 7 are reserved for the user's own passphrases. */
+/** The LUKS2 key slots that muster manages. Slots 1 to 7 are reserved for the user's own passphrases. */
 const OWN_SLOTS = Array.from({ length: 24 }, (_, index) => 8 + index)
 /** Passphrases have 256 random bits and cannot be guessed, so a slow key derivation would only delay the boot. */
 const FAST_KDF = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
-/** Each binding needs 2 KiB of metadata. 512-byte sectors let the partition grow to any size. */
+/** The luksFormat options. Each Clevis binding needs 2 KiB of metadata, and 512-byte sectors fit any partition size. */
 const FORMAT = [
   '--type',
   'luks2',
@@ -61,7 +61,9 @@ export class Luks {
     this.#device = device
   }
 
-  /** Formats the device, which destroys its data. Writes the recovery slot's passphrase to `keyFile`, for `add`. */
+  /**
+   * Formats the device with LUKS2, destroying its data. Writes a passphrase to `keyFile`, for adding key slots later.
+   */
   async format(publicHalf: string, keyFile: string): Promise<void> {
     await writeFile(keyFile, newPassphrase(), { mode: 0o600 })
     const jwe = await runTool('jose', ['jwe', 'enc', '-I', keyFile, '-k', '-', '-c'], { input: publicHalf })

@@ -1,6 +1,7 @@
 /**
- * Stores this machine's Tang keys for other members' disks. Each member has its own pair, so it can be revoked alone.
- * The keys are stored unencrypted, because otherwise no machine could boot first after a power failure.
+ * Stores this machine's Tang keys for other members' disks. Each member has its own key pair, so that members can be
+ * revoked individually. The keys are stored unencrypted, because otherwise no machine could boot first after a power
+ * failure.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'

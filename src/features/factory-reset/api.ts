@@ -6,7 +6,9 @@ import { boundedText, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const FACTORY_RESET_ROUTES = {
-  /** Prepares a machine to erase itself once it is removed with this mark. With a null mark this is a dry run. */
+  /**
+   * Prepares a machine to erase itself when it is removed with the same random ID (`mark`). A null mark is a dry run.
+   */
   prepareReset: post('/v1/factory-reset', 'others', {
     request: z.strictObject({ node: boundedText(128), mark: resetMarkSchema.nullable() }),
     answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),

@@ -42,7 +42,9 @@ export interface FactoryResetOptions {
   readonly shell: Shell
   readonly bootId: string
   status(): Pick<StatusDocument, 'self' | 'act' | 'turns'>
-  /** Returns the mark in this machine's removal, or null unless it was removed for a factory reset. */
+  /**
+   * Returns the random ID of the factory reset for which this machine was removed, or null if there is no such removal.
+   */
   resetMark(): string | null
   /** The network token in the cloud-config. */
   readonly configured: Token
@@ -53,7 +55,9 @@ export interface FactoryResetOptions {
 }
 
 export interface FactoryReset {
-  /** Stores the mark, or only checks that a reset is possible if the mark is null. Throws NoResetError. */
+  /**
+   * Stores the reset's random ID (`mark`). If it is null, only checks that a reset is possible. Throws NoResetError.
+   */
   prepare(mark: string | null): Promise<ResetMethod['kind']>
   /** Runs one reconcile pass. A background loop also calls this. */
   look(): Promise<void>
@@ -103,11 +107,12 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       )
     const erasing = resetMethodOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
-      // The erase did not happen at boot. Scheduling it again would cause a reboot loop.
+      // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
+      // would cause a reboot loop.
       await withdraw(erasing)
       throw new Error('the machine has booted since, and its data is still there')
     }
-    // Fall back to the saved file, because a removed machine may have dropped the current token with its secrets.
+    // A removed machine may already have deleted the current token, so fall back to the rejoin settings saved earlier.
     const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
@@ -117,7 +122,10 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     isRebooting = true
   }
 
-  /** False until leftover files are deleted. A Kairos reset leaves one, as does an interrupted boot menu reset. */
+  /**
+   * False until any stale file that schedules an erase is deleted. Kairos resets and interrupted
+   * resets leave such a file.
+   */
   let isTidy = note !== null || way === null
   const look = (): Promise<void> =>
     queue.run(async () => {

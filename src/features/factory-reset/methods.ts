@@ -24,8 +24,9 @@ const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
 export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
 /**
- * `nousers` is needed because kairos-agent otherwise refuses to reset a machine without an admin user. The stage makes
- * the active slot GRUB's default again, because after a rollback the reset would keep booting the passive slot.
+ * The cloud-config for a Kairos reset. `nousers` is needed because kairos-agent otherwise refuses to reset a
+ * machine without an admin user. The stage makes the active slot GRUB's default again, because after a rollback the
+ * reset would keep booting the passive slot.
  */
 export const KAIROS_ORDER_TEXT = `#cloud-config
 install:
@@ -90,7 +91,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMe
   }
 }
 
-/** Whether the boot menu has the reset entry, which kairos-agent does not check. Kairos' own GRUB and UKI have it. */
+/** Whether the boot menu has Kairos' reset entry. muster checks this because kairos-agent does not. */
 function hasKairosEntry(state: string): boolean {
   if (['grub', 'grub2'].some((folder) => existsSync(join(state, folder, 'grub.cfg')))) return true
   const ours = join(state, 'grub.cfg')

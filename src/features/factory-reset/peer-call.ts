@@ -28,12 +28,12 @@ const RESET: DedicatedCall<z.infer<typeof request>, ResetResponse> = {
   request,
   response,
   streamsMax: 8,
-  // The member syncs two files before it responds, possibly to a busy SD card.
+  // The timeout is long, because the member syncs two files before it responds, possibly to a busy SD card.
   timeoutMs: 60_000,
   rate: { perSecond: 5, burst: 50 },
 }
 
-/** Release 15 has this call only on the shared protocol. @until 15 */
+/** The factory reset call on the general peer RPC protocol, for older members that lack the dedicated one. @until 15 */
 const LEGACY = peerCall({ about: 'factory-reset', request, item: way })
 
 export function resetHandlers(
@@ -42,7 +42,8 @@ export function resetHandlers(
 ): PeerCallHandler[] {
   const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
     if (from !== self) {
-      // Only servers may call (rule 9). `isForServers` would drop the stream without telling an agent why.
+      // Only servers may request a reset (rule 9). Check here, because the generic `isForServers`
+      // filter sends no error text.
       if (!members().some(({ id, role }) => id === from && role === 'server'))
         return {
           ok: false,
@@ -73,7 +74,9 @@ export function resetHandlers(
   ]
 }
 
-/** Prepares a member's reset. If the mark is null, the member only checks that a reset is possible. */
+/**
+ * Prepares a member's factory reset. If the reset's ID (`mark`) is null, the member only checks that it can be reset.
+ */
 export type PrepareReset = (
   member: NamedMember,
   mark: string | null,

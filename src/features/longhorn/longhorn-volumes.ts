@@ -34,7 +34,7 @@ export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolu
       replicas.get(metadata.name)?.flatMap((one) => (test(one.spec) ? one.spec.nodeID : [])) ?? []
     return {
       name: pvName || metadata.name,
-      // Longhorn keeps the name of a deleted PVC, and records the deletion time in `lastPVCRefAt`.
+      // Use the volume's own name if its PVC was deleted. Longhorn then keeps `pvcName`, but sets `lastPVCRefAt`.
       claim: pvcName === '' || lastPVCRefAt !== '' ? metadata.name : `${namespace}/${pvcName}`,
       isInUse: spec.nodeID !== '',
       isHealthy: status.robustness === 'healthy',

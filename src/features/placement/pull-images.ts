@@ -36,7 +36,10 @@ export async function carryOutPull(
     )
 }
 
-/** Builds the pull pod. It satisfies the `restricted` Pod Security Standard, and sets limits for ResourceQuotas. */
+/**
+ * Builds the pod that pre-pulls an image. It satisfies the `restricted` Pod Security Standard, and sets limits for
+ * ResourceQuotas.
+ */
 const pullPod = ({ pod, machine, image }: MissingImage): object => ({
   apiVersion: 'v1',
   kind: 'Pod',

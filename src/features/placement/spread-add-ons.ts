@@ -82,7 +82,9 @@ const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
 
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
-/** Anti-affinity applies only to pods with this label, so that they cannot block k3s' default pod on a single Node. */
+/**
+ * The label that Traefik's anti-affinity selects. k3s' default Traefik pod lacks it, and so can share a Node with ours.
+ */
 const SPREAD = { 'muster.dev/spread': 'traefik' }
 
 /** Returns Helm values that work with the Traefik chart of every k3s since 1.21. */
@@ -102,14 +104,16 @@ const traefikValues = (replicas: number): string =>
     },
     // With a replica on each server there is no Node for a surge pod, so an old pod must stop first.
     updateStrategy: { rollingUpdate: { maxUnavailable: 1 } },
-    // Use the local API server. Through the Service, Traefik may watch a dead server and route to dead pods for 40 s.
+    // Point Traefik at its own Node's API server. Through the `kubernetes` Service, Traefik could stay connected to a
+    // dead server, miss endpoint updates, and route to dead pods for 40 s.
     env: [
       { name: 'KUBERNETES_SERVICE_HOST', valueFrom: { fieldRef: { fieldPath: 'status.hostIP' } } },
       { name: 'KUBERNETES_SERVICE_PORT', value: String(API_PORT) },
     ],
     additionalArguments: [
       '--providers.providersThrottleDuration=500ms',
-      // An evicted pod keeps receiving requests until all machines have updated their endpoints.
+      // Keep accepting requests for 5 s after eviction, because machines route to the pod until their
+      // endpoints are updated.
       ...['web', 'websecure'].map(
         (port) => `--entryPoints.${port}.transport.lifeCycle.requestAcceptGraceTimeout=5s`,
       ),
@@ -133,7 +137,7 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   const found = await readObject(api, path, helmSchema)
   if (found !== null && found.metadata.annotations[WRITTEN] !== digestOf(found.spec.valuesContent)) return []
   if (chart === null || !isOfK3s(chart)) {
-    // Delete muster's values, because they would override those of a user's own chart with this name.
+    // Delete muster's HelmChartConfig, because it would override the values of a user's own chart with the same name.
     if (found !== null) await api.request('DELETE', path)
     return []
   }
@@ -176,7 +180,9 @@ const deploymentSchema = z.object({
   }),
 })
 
-/** Shortens the 45 s that CoreDNS needs to detect a dead API server. On agents it has no local API server to use. */
+/**
+ * Environment variables that make CoreDNS detect a dead API server within seconds, instead of after the default 45 s.
+ */
 const SHORT_PING = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_SECONDS'].map((name) => ({
   name,
   value: '3',
@@ -191,7 +197,7 @@ export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   const isKeptApart =
     replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
   if (replicas === found.spec.replicas && isKeptApart) return []
-  // k3s' constraint also counts old pods during a rolling update, so both new pods could land on the same Node.
+  // Adjust k3s' spread constraint: it counts old pods during a rolling update, so both new pods could share a Node.
   const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
     matchLabelKeys: ['pod-template-hash'],
     ...rule,

@@ -27,7 +27,7 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
 
   const runPass = async (api: KubernetesApi): Promise<void> => {
     const index = new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
-    // If this server has lost the leadership, the next leader finds the pull pod and deletes it.
+    // Stop tracking an image pre-pull after losing leadership. The next leader finds the pre-pull pod and deletes it.
     isPulling &&= leadsControlPlane(context)
     if (!leadsControlPlane(context)) return
     const pull = nextPull(tried, index, mayAct(), clock.monotonic())

@@ -34,7 +34,10 @@ export function repellingKeys(servers: readonly { readonly taints: readonly Tain
   return [...new Set(repelling.map(({ key }) => key))].sort()
 }
 
-/** Annotates the Services, and returns those changed. Without keys it writes nothing, as a change restarts pods. */
+/**
+ * Adds tolerations for these taint keys to the LoadBalancer Services, and returns the Services that changed. If `keys`
+ * is empty, old tolerations are kept, because any change restarts the load balancer pods.
+ */
 export async function letBalancersTolerate(api: Requests, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []
   const wanted = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))

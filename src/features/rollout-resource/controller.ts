@@ -43,9 +43,9 @@ export interface RolloutControllerOptions extends LocalControlPlane, Pick<Featur
 
 /** The reconcile interval. `kubectl get -w` lags by up to this time. */
 const POLL_MS = 2_000
-/** The steps per pass. A new resource needs four: record the index, send the command, write the result, recheck. */
+/** The maximum number of reconcile steps for one Rollout in one pass. A new Rollout needs four. */
 const STEPS_MAX = 6
-/** Limits the tracked resources. Old Rollouts are kept as history, but each one is checked in every pass. */
+/** The maximum number of Rollout objects to track. Finished ones accumulate, and every pass checks each of them. */
 const RESOURCES_MAX = 1_000
 
 export function startRolloutController(options: RolloutControllerOptions): { stop(): Promise<void> } {
@@ -53,7 +53,7 @@ export function startRolloutController(options: RolloutControllerOptions): { sto
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile(stopping) {
-      // Two leaders at once do no harm: see reconcile.ts.
+      // It is safe if two servers briefly both act as leader, because their commands are idempotent (see reconcile.ts).
       if (leadsControlPlane(options)) {
         await new LeaderTerm(options, stopping).serve()
         last = ''
@@ -134,9 +134,9 @@ class LeaderTerm {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
     const { rollout: shown, beside, problems } = this.#options.status()
-    // If a bug keeps the rollout out of the status, its absence must not be read as its end.
+    // Skip this pass if an internal error left the rollout out of the status, because it would wrongly look finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // While a command rollout is shown, the OS rollout is in `beside`.
+    // While `muster run --all` occupies the status field `rollout`, the OS rollout is reported in the field `beside`.
     const rollout = shown?.command === undefined ? shown : beside
     return {
       index,
@@ -217,7 +217,7 @@ class LeaderTerm {
     } catch (error) {
       const code = error instanceof KubernetesApiError ? (error.status ?? 500) : 500
       if (code >= 500) throw error
-      // One refused status must not block the other resources.
+      // Do not throw, because one rejected status update must not block the other Rollout objects.
       if (code !== 409 && code !== 404) this.#warnOnce(name, error)
       return false
     }

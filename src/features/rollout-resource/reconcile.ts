@@ -21,14 +21,14 @@ import {
 } from './resource.ts'
 
 export interface RolloutClusterState {
-  /** The index of the certified plan. */
+  /** The index of the latest plan that the servers have agreed on. */
   readonly index: number
   readonly rollout: StatusRollout | null
   readonly history: readonly HistoryEntry[]
   readonly at: string
 }
 
-/** The results that this process has obtained for the resource's current generation. */
+/** The results of preparing the image and sending the command, for the Rollout's current `metadata.generation`. */
 export interface StepOutcomes {
   readonly image: ImageAnswer | null
   readonly answer: CommandAnswer | null
@@ -77,7 +77,7 @@ export function reconcileRollout(
   if (answer !== null && !answer.ok && !answer.later) return refuse(textOf(answer))
 
   const action = wantedAction(status, spec, seen)
-  // A Kubernetes rollout hides this resource's OS rollout in the status, so wait until it has finished.
+  // muster's status omits the OS rollout while a Kubernetes rollout runs, so wait for the Kubernetes rollout to finish.
   if (action === null && status.rollout !== undefined && isDistributionBusy(seen))
     return { status: wait(DISTRIBUTION_BUSY), next: null }
   if (action === null)
@@ -146,7 +146,7 @@ function wantedAction(
   }
 }
 
-/** Whether the spec asks to continue a stopped rollout. Only `resume` and `state` count, and no other edit. */
+/** Whether the spec asks to continue a stopped rollout. Only a change to `spec.resume` or `spec.state` can do that. */
 function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: StatusRollout): boolean {
   const isRaised = resume > (before.resume ?? 0)
   switch (state) {
@@ -164,7 +164,10 @@ function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: St
   }
 }
 
-/** Returns the fields to compare the next generation with. A `resume` raised while paused takes effect later. */
+/**
+ * Returns the spec fields that are copied to the status to detect later edits. `resume` is not copied while the rollout
+ * is paused, so that an increment made during the pause takes effect afterwards.
+ */
 const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
   state === 'Paused' ? { state } : { state, resume }
 

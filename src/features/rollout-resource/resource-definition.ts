@@ -10,7 +10,7 @@ export const API_VERSION = `${GROUP}/${VERSION}`
 export const ROLLOUTS_PATH = `/apis/${API_VERSION}/${PLURAL}`
 export const DEFINITIONS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
 
-/** Raise this with every change. muster replaces older definitions, and leaves newer ones alone. */
+/** The revision of the CRD. Increment it with every change, because muster replaces only CRDs with a lower revision. */
 const REVISION = 5
 export const REVISION_KEY = `${GROUP}/revision`
 

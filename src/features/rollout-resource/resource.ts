@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { DEFAULT_POLICY, VERSION_MAX, windowSchema } from '../../core/plan/os.ts'
 
-/** A URL with its digest, a container image, or a reference for the system's own tool. */
+/** Matches an OS image reference: a URL with a digest, a container image, or a `ref:` for the OS's own upgrade tool. */
 const IMAGE =
   /^((([a-z0-9_]{1,32})=)?(https?|file):\/\/[^\s@]{1,900}@sha256:[0-9a-f]{64}|docker:\/\/[^\s]{1,1000}|ref:[!-~]{1,200})$/
 

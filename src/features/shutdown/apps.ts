@@ -39,7 +39,7 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
 
 /**
  * Runs one idempotent pass of stopping the apps. Pods are deleted, because a disruption budget would block an eviction.
- * @param going the names of the machines that have the shutdown order; others may have no kubelet to stop a pod
+ * @param going the names of the machines that are shutting down; others may have no kubelet to stop a pod
  * @param asked the UIDs of the pods to stop, which the first pass fills in
  * @returns the number of pods that still run or, once that is zero, of volumes that are still attached
  */

@@ -8,7 +8,7 @@ import type { ShutdownMachine } from './machine.ts'
 
 export class ComingBack {
   readonly #machine: ShutdownMachine
-  /** The uptime at which this server first saw the shutdown's cordons. */
+  /** This server's uptime when it first saw Nodes that are still cordoned from a cluster shutdown. */
   #markedSince: number | null = null
 
   constructor(machine: ShutdownMachine) {
@@ -19,14 +19,19 @@ export class ComingBack {
     return this.#markedSince !== null
   }
 
-  /** Whether every reachable server confirms that it is not shutting down. This machine may have rebooted early. */
+  /**
+   * Whether all reachable servers confirm that they are not shutting down, in case this machine rebooted mid-shutdown.
+   */
   async isShutdownOver(ending: AbortSignal): Promise<boolean> {
     const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)
     const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, ending)))
     return reports.every((report) => report?.stage === null)
   }
 
-  /** @param ending is aborted if a new shutdown begins */
+  /**
+   * Uncordons the Nodes once the apps may start again.
+   * @param ending is aborted if a new shutdown begins
+   */
   async startAppsIfDue(ending: AbortSignal): Promise<void> {
     const { status, members, withApi, uptime, log } = this.#machine
     if (!hasKubernetes(status()) || !isServing(status())) {

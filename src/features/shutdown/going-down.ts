@@ -18,7 +18,7 @@ import {
 import type { ShutdownMachine } from './machine.ts'
 import { MemberCalls } from './peers.ts'
 
-/** Gives access to the shutdown record, which calls from other servers can change at any time. */
+/** Gives access to this machine's stored shutdown state, which calls from other servers can change at any time. */
 export interface RecordHolder {
   current(): ShutdownRecord
   change(record: ShutdownRecord): void
@@ -28,7 +28,10 @@ export interface RecordHolder {
 }
 
 const APPS_POLL_MS = 1_000
-/** How long to wait for the record to be written. A stalled disk must not prevent the power-off. */
+/**
+ * How long to wait for the shutdown state to be saved. The wait is limited, so a stalled disk
+ * cannot block the power-off.
+ */
 const DISK_MS = 2_000
 const POWER_TRIES = 3
 const POWER_PAUSE_MS = 1_000

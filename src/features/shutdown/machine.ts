@@ -12,7 +12,10 @@ export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'member
   readonly id: NodeId
   plan(): Plan | null
   uptime(): Uptime
-  /** Sends the order to a member, or only polls the member if the order is null. Returns null if the call fails. */
+  /**
+   * Sends a shutdown request to a member, or only polls its progress if `order` is null. Returns
+   * null if the call fails.
+   */
   call(id: NodeId, order: ShutdownOrder | null, ending: AbortSignal): Promise<ShutdownReport | null>
   /** Runs a function with a client of this server's Kubernetes API. */
   withApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T>

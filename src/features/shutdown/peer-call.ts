@@ -1,4 +1,4 @@
-/** Declares the call that passes a shutdown order to another member, and returns that member's progress. */
+/** Declares the peer RPC that sends a shutdown request to another member, and returns that member's progress. */
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
@@ -22,11 +22,11 @@ const SHUTDOWN: DedicatedCall<Request, ShutdownReport> = {
   response: shutdownReportSchema,
   streamsMax: 8,
   timeoutMs: CALL_ANSWER_MS,
-  // A server calls again whenever its order changes, which is about ten times in a quick shutdown.
+  // Allow bursts, because a server resends its request on every change, which is about ten times in a quick shutdown.
   rate: { perSecond: 5, burst: 50 },
 }
 
-/** Release 15 has this call only on the shared protocol. @until 15 */
+/** The shutdown call on the general peer RPC protocol, for older members that lack the dedicated one. @until 15 */
 const LEGACY = peerCall({ about: 'shutdown', request, item: SHUTDOWN.response, isRoutine: true })
 
 export const shutdownHandlers = (

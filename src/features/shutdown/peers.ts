@@ -30,7 +30,7 @@ export class MemberCalls {
     this.#callees.set(id, afterOrderFrom(this.#last(id), order))
   }
 
-  /** Calls all members at once, because the order has changed. */
+  /** Calls all members immediately. Use it when the shutdown request has changed. */
   callAgain(): void {
     for (const loop of this.#loops.values()) loop.wake()
   }

@@ -12,7 +12,10 @@ export interface PowerSwitch {
 }
 
 const COMMAND_MS = 20_000
-/** systemd's default stop timeout, which a long shutdown timeout must not extend. */
+/**
+ * systemd's default stop timeout. Services never get longer than this, even if `muster shutdown
+ * --timeout` would allow it.
+ */
 const STOP_MAX_S = 90
 
 /**

@@ -1,4 +1,6 @@
-/** Runs `muster shutdown` on this machine: stores the record (core/shutdown/order.ts), and acts on its phase. */
+/**
+ * Runs this machine's part of `muster shutdown`, driven by the state that it stores on disk (core/shutdown/order.ts).
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { aborted, isDeepStrictEqual } from 'node:util'
@@ -27,7 +29,9 @@ export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
 
 const GOING_POLL_MS = 250
 const RETURNING_POLL_MS = 2_000
-/** The poll interval outside a shutdown. A restored backup may still contain a shutdown's cordons. */
+/**
+ * The poll interval when no shutdown runs. Polling continues because restoring a backup can bring back cordoned Nodes.
+ */
 const IDLE_POLL_MS = 60_000
 /** App alerts stay suppressed for this long after a shutdown, because all apps start at once. */
 const APPS_START_MS = 5 * 60_000
@@ -39,10 +43,10 @@ export class Shutdown {
   #record: ShutdownRecord | null
   #going: GoingDown | null = null
   readonly #writes = new SerialQueue()
-  /** The cluster as of the last pass. `problems` cannot call `status`, because the status includes these problems. */
+  /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
   #seen: RestartView | null = null
   #heldAt = Number.NEGATIVE_INFINITY
-  /** Resolves at the record's next change, so that progress is sent before the machine powers off. */
+  /** Resolves at the next change of the shutdown state, so that progress is sent before the machine powers off. */
   #changed = Promise.withResolvers<void>()
 
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
@@ -107,7 +111,7 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
-    // Expire the record first: after a stall, a call may arrive before this machine's own loop has run.
+    // Expire an earlier shutdown first, because after a stall this request may arrive before the loop has done so.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)
@@ -154,7 +158,7 @@ export class Shutdown {
     void power.undo().catch(() => undefined)
   }
 
-  /** Saves the record. Write errors are reported elsewhere, and must not prevent the power-off. */
+  /** Saves the shutdown state. Write errors are reported elsewhere, and must not prevent the power-off. */
   #keep(record: ShutdownRecord): void {
     this.#writes
       .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
@@ -183,7 +187,7 @@ export class Shutdown {
       return GOING_POLL_MS
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
-    // A hanging Kubernetes API must not delay a new shutdown order.
+    // Stop waiting if a new shutdown request arrives, so that a hanging Kubernetes API cannot delay it.
     await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
     this.#seen = { cluster: status().cluster, nodes: members() }

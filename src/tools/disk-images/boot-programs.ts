@@ -95,7 +95,7 @@ export async function readOut(system: string, path: string, work: string): Promi
   const copy = join(work, 'copy')
   await debugfs(system, `dump "${found.path}" "${copy}"`)
   const bytes = await readFile(copy)
-  // debugfs exits with 0 even when the disk is full.
+  // Check the size, because debugfs exits with 0 even if a full disk has truncated its output.
   if (bytes.length === found.size) return bytes
   throw new DiskError('MUSTER_E_DISK_SPACE', `${path} cannot be copied to ${work}`, 'make room there')
 }

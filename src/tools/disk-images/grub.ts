@@ -12,7 +12,9 @@ const MODULES =
 const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
 export interface Grub {
-  /** The early GRUB commands that load the main configuration. Upgrades can change everything else. */
+  /**
+   * The GRUB commands that load the main configuration file. Unlike that file, they cannot be changed by an OS upgrade.
+   */
   readonly early: string
   /** Additional GRUB modules to embed, separated by spaces. */
   readonly modules: string

@@ -84,7 +84,7 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
 }
 
 async function systemInDisk(path: string): Promise<ImageFile['read']> {
-  // Usually only root has the sbin directories in PATH.
+  // Add the sbin directories, because usually only root has them in PATH.
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
   for (const program of ['sfdisk', 'debugfs'])
     if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
@@ -109,7 +109,7 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     } finally {
       debugfs.kill()
     }
-    // debugfs exits with 0 even if its output is incomplete.
+    // Check the size, because debugfs exits with 0 even if its output is incomplete.
     if (bytes !== system.size) throw new Error(`its system ends after ${bytes} of ${system.size} bytes`)
   }
 }

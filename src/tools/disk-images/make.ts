@@ -86,7 +86,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const programs = await bootProgramsOf(image.path, work)
     if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
-    // Space is needed for the recovery copy and both slots on the disk. A user-supplied image needs one more copy.
+    // The disk holds the OS image three times: in both slots and for recovery. A user's own image
+    // file is copied once more.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
@@ -94,7 +95,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     await fillPartitions(trees, image, isOurs, options)
     const disk = join(work, 'disk.img')
     await writeDiskImage(disk, { trees, sizes, programs, work, signal })
-    // Another run may have finished first.
+    // Check the output path again, because a concurrent build may have created the file in the meantime.
     await refuseTaken(output)
     await moveDurably(disk, output)
     return { version: image.version, digest: image.digest, bytes: diskBytes(sizes) }
@@ -168,7 +169,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
   const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
   const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
-  // During an upgrade, the state partition holds the running, previous and next images. Recovery briefly holds two.
+  // Leave room for an upgrade: three OS images (previous, running, next) on the state partition, and two on recovery.
   return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
@@ -195,7 +196,7 @@ async function fillPartitions(
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
     await mkdir(dirname(join(trees.oem, name)), { recursive: true })
-    // Manifests may hold Secrets.
+    // Only the owner may read these files, because manifests may contain Secrets.
     await writeFile(join(trees.oem, name), text, { mode: 0o600 })
   }
 }

@@ -41,7 +41,7 @@ export async function checkSystemRequirements(
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
-  // Kairos regenerates these keys on each machine.
+  // Skip the check for per-machine keys on Kairos, which regenerates them on each machine.
   for (const [path, what] of isKairos ? [] : Object.entries(PER_MACHINE_KEYS)) {
     if (await has(path))
       throw unusableImage(

@@ -5,7 +5,7 @@ import { answerEvent } from './provider.ts'
 export async function answerKairos(event: string, text: string, version: string): Promise<string> {
   const answer = await answerEvent(event, text, {
     root: '/',
-    // Set by the launcher script.
+    // muster's launcher script sets MUSTER_LAUNCHER to its own path.
     muster: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
     version,
     run: async (program, args) =>

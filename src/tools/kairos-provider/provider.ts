@@ -60,7 +60,9 @@ const failed = (error: string): PluginResponse => ({ ...EMPTY_RESPONSE, state: '
 const DISABLED_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
 
 const UNIT = 'muster.service'
-/** systemd's unit directories in order of precedence. A unit in the persistent /etc may be from an earlier image. */
+/**
+ * systemd's unit directories in order of precedence. /etc survives upgrades, so its units may be from an earlier image.
+ */
 const UNITS = [
   'etc/systemd/system',
   'usr/local/lib/systemd/system',
@@ -158,7 +160,7 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
       `there is no /${service}: the image must contain it (share/muster/muster.initd of the tarball)`,
     )
   }
-  // /etc/init.d is persistent, too: the service may be from an earlier image.
+  // Update muster's OpenRC script, because /etc/init.d survives upgrades and may have the script of an earlier image.
   if (shipped !== null && shipped !== found && (found === null || found.includes(OPENRC_MARKER)))
     await installFile(machine, service, shipped, 0o755)
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(

@@ -15,7 +15,10 @@ import { type Installer, installerModules } from './installer.ts'
 import type { BootInterface } from './network-interface.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
-/** Users put these names into their DHCP servers. `uefi` is shim, or the unsigned GRUB if the image has no shim. */
+/**
+ * The boot file names, which users enter in their DHCP servers. `uefi` is shim, or unsigned GRUB
+ * if the image has no shim.
+ */
 const BOOT_FILES = { bios: 'bios.0', uefi: 'uefi.efi', unsigned: 'unsigned.efi' } as const
 /** The PXE client architecture type for BIOS (RFC 4578, section 2.1, and its errata). */
 const BIOS_KIND = 0
@@ -65,8 +68,9 @@ export async function writeBootPrograms(
 }
 
 /**
- * A debug string that identifies a GRUB which takes the TFTP server from the proxyDHCP offer, as in Debian 13. A signed
- * GRUB cannot embed the address. Debian 12's GRUB requests its files from the DHCP server, and hangs.
+ * A string found only in GRUB builds that take the TFTP server from a proxyDHCP offer, such as Debian 13's. Other
+ * builds, such as Debian 12's, ask the DHCP server for their files and hang, and a signed GRUB cannot embed the right
+ * address.
  */
 const FOLLOWS_PROXY = 'proxy offer'
 

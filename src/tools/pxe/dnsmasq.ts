@@ -103,8 +103,8 @@ export function dnsmasqArguments({
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,
-    // Leases are infinite, so that machines keep their addresses after this server stops. A later run needs the lease
-    // file, because dnsmasq's ping check before an offer is limited to six pings in 30 s.
+    // Leases are infinite, so that machines keep their addresses after this server stops. The lease file keeps a later
+    // run from reusing those addresses. dnsmasq's own ping check is not enough, as it sends only six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [

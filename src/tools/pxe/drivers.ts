@@ -6,7 +6,9 @@ import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { copyOut } from './copy-out.ts'
 
-/** Matches the kernel modules to include. Many arm64 boards need the platform drivers in the last row for disks. */
+/**
+ * Matches the kernel modules for the installer. Many arm64 boards need the platform drivers (phy, clk, …) to see disks.
+ */
 const WANTED = new RegExp(
   `^kernel/fs/efivarfs/|^kernel/drivers/(${[
     'ata|nvme|scsi|ufs|virtio|message|mmc|hv|xen|block/(virtio_blk|xen-blkfront)',

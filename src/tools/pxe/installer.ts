@@ -35,7 +35,10 @@ const KERNEL = '/boot/vmlinuz'
 export const installerModules = (arch: Architecture): string =>
   `fat probe regexp${arch === 'x64' ? ' cpuid' : ''}`
 
-/** @param work a temporary directory with enough space for the OS image */
+/**
+ * Builds the installer's kernel and initrd.
+ * @param work a temporary directory with enough space for the OS image
+ */
 export async function makeInstaller(
   image: DiskImage,
   pieces: readonly Piece[],
@@ -72,7 +75,7 @@ export async function makeInstaller(
   await writeFile(join(root, 'pieces'), rows.filter((_, i) => !isAtEnd(i)).join(''))
   await writeFile(join(root, 'ends'), rows.filter((_, i) => isAtEnd(i)).join(''))
   const initrd = join(work, 'initrd')
-  // File ownership does not matter, and the kernel creates the device nodes.
+  // Pack the initrd without device nodes, because the kernel creates them. File ownership does not matter.
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })
@@ -84,7 +87,10 @@ export async function makeInstaller(
   }
 }
 
-/** Formats one line per chunk: offset, size, SHA-256 (0 for zeros), and offset on a USB stick, which omits zeros. */
+/**
+ * Formats one line per chunk of the disk image: offset, size, SHA-256, and offset on the USB stick. An all-zero chunk
+ * has the checksum 0, and is not stored on the stick.
+ */
 function rowsOf(pieces: readonly Piece[]): readonly string[] {
   let place = 0
   return pieces.map(({ at, size, sha256 }) => {

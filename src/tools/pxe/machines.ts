@@ -20,7 +20,10 @@ export interface Machine {
   leaves: 'always' | 'once' | 'no'
 }
 
-/** The states that installers report. A disk with data causes `waits` (for confirmation) or `asks` (for --wipe). */
+/**
+ * The states that installers report. If the disk has data, `waits` means it needs confirmation,
+ * and `asks` needs --wipe.
+ */
 const REPORTED = [
   'writing',
   'installed',
@@ -150,7 +153,7 @@ export class Machines {
     machine.address = address
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
-      // Set the state too, because the report that writing started may have been lost.
+      // A progress report also sets the state to `writing`, because the installer's earlier report may have been lost.
       Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)

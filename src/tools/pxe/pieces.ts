@@ -30,7 +30,7 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
   }
   for (let at = 0; at < size; ) {
     signal.throwIfAborted()
-    // The file size need not be a multiple of 1 MiB.
+    // The last read may be short, because the file size need not be a multiple of 1 MiB.
     const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
     if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
     buffer.fill(0, bytesRead)

@@ -68,7 +68,7 @@ export class Questions {
     return 'wait'
   }
 
-  /** Forgets this machine's question, and its answer. */
+  /** Discards the confirmation prompt of the machine with this MAC address, and any answer to it. */
   withdraw(card: string): void {
     this.#byMac.get(card)?.withdrawal.abort()
     this.#byMac.delete(card)

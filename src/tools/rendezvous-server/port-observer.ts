@@ -64,8 +64,9 @@ export class PortObserver {
     if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
     const client = rateLimitKey(address)
     const ofClient = [...this.#requests].filter((request) => request.client === client)
-    // An ISP may use different source addresses for UDP and TCP, so unknown sources are checked against all requests.
-    // They share one rate limit, so that a flood cannot affect clients with a pending request.
+    // An ISP may use different source addresses for UDP and TCP, so a packet from an unknown address is checked against
+    // all pending requests. Unknown addresses share one rate limit, so that a flood from them cannot affect known
+    // clients.
     const [limitKey, requests] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#requests]]
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))

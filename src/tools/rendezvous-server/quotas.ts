@@ -1,4 +1,7 @@
-/** Limits what a rendezvous server relays for its anonymous clients: in total, per room and per client address. */
+/**
+ * Limits what a rendezvous server relays for its anonymous clients: in total, per room (group of
+ * peers) and per client address.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { RateLimit } from '../../host/base/rate-limit.ts'
 import { RELAYED_MAX, type RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'

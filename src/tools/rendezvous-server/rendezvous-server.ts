@@ -11,9 +11,9 @@ import { loadOrCreateServerKey } from './server-key.ts'
 
 /** The default port, which is the one that most nodes of the public DHT use. */
 const RENDEZVOUS_PORT = 4001
-/** How long entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
+/** How long DHT entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
 const KEPT_MS = 48 * 60 * 60_000
-/** Above this limit the least active connections are closed. A lookup takes seconds, but relay sessions stay open. */
+/** The maximum number of client connections. Above this limit, the least active connections are closed. */
 const CONNECTIONS_MAX = 500
 /** The limit on new connections per second from one IP address, enough for a rack that boots behind one NAT. */
 const NEW_MAX = 50

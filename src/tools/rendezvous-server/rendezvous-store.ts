@@ -1,6 +1,6 @@
 /**
- * Stores machines' addresses in the rendezvous server's memory. Anyone can write, so the oldest entries are evicted.
- * Active machines republish theirs within an hour.
+ * Stores machines' addresses in the rendezvous server's memory. The store is bounded because anyone can write to it.
+ * When it is full the oldest entries are evicted, and active machines republish theirs within an hour.
  */
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { MemoryDatastore } from 'datastore-core/memory'

@@ -62,7 +62,7 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
   const memberOf = (connection: Connection): RoomMember | undefined =>
     [...members.values()].find((member) => member.connection === connection)
   const pairOf = (one: RoomPlace, other: RoomPlace): string => [nameOf(one), nameOf(other)].sort().join()
-  /** Returns the quota of a pair's relayed stream, against which the pair's UDP traffic also counts. */
+  /** Returns the bandwidth quota for two machines, which their relayed stream and their relayed UDP traffic share. */
   const quotaOf = (pair: string): RelayQuota => {
     const quota = [...relayed.values()].find((each) => each.pair === pair)?.quota
     if (quota === undefined) throw new Error('the two machines have no relayed stream')

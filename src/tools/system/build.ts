@@ -64,7 +64,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
     await rm(added, { recursive: true })
     return await use(root)
   } finally {
-    // After Ctrl-C the last of the build's processes may still be writing.
+    // Retry the deletion, because after Ctrl-C some build processes may still be writing to the directory.
     await rm(work, { recursive: true, force: true, maxRetries: 5 })
   }
 }

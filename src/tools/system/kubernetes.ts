@@ -80,7 +80,7 @@ export async function kubernetesFor(
       { sha256, size: null, url, name },
       {
         signal: AbortSignal.any([signal, failure.signal]),
-        // Fail on the first error, because the user is waiting. The daemon would retry indefinitely.
+        // Fail on the first download error instead of retrying indefinitely, because the user is waiting.
         progress: ({ bytes, size, problem }) => {
           if (problem === null) onBytes(bytes, size)
           else failure.abort(new ContentError(problem.code, problem.message, `${hint}, ${others}`))

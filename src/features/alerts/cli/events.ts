@@ -115,7 +115,8 @@ async function eventsOfAllMachines(
   take: (event: ClusterEvent) => void,
   { remark, cluster }: Context,
 ): Promise<void> {
-  // Each remote request has its own connection, so a broken connection affects only one machine.
+  // The remote API uses one connection per request, so after a connection error the other machines
+  // can still be queried.
   const isRemote = cluster() !== null
   const { nodes } = await client.status()
   await Promise.all(

@@ -145,7 +145,9 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   )
 }
 
-/** Verifies that the app was fully applied. An object with a pending finalizer applies cleanly and then vanishes. */
+/**
+ * Verifies that the app was fully applied. An object that was still terminating can disappear after a successful apply.
+ */
 async function requireWhole(
   app: AppReport,
   wasLacking: boolean,
@@ -175,7 +177,7 @@ function objectsBefore(old: AppReport | undefined, given: GivenManifest): readon
   return old.sha256 === given.sha256 ? given.objects : old.objects
 }
 
-/** Rejects a derived name that is probably wrong: unrelated apps may share a file name, and files get renamed. */
+/** Rejects an app name derived from the file name if the manifest's objects suggest that the user means another app. */
 function refuseMistakenName(
   name: string,
   given: GivenManifest,
@@ -197,7 +199,7 @@ function refuseMistakenName(
     )
 }
 
-/** Returns a warning if another app has the same objects. Namespaces are ignored, because apps often share them. */
+/** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */
 function sharedWith({ name, objects }: AppReport, given: GivenManifest): string | null {
   const [first, ...rest] = inBoth(given.objects, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
   if (first === undefined) return null

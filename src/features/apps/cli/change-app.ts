@@ -104,7 +104,7 @@ const changedMeanwhile = (name: string): CliError =>
     'see `muster app list`, and run the command again',
   )
 
-/** Waits until Kubernetes applies or rejects the manifest. `doing`, such as `applied shop`, is for the timeout error. */
+/** Waits until Kubernetes applies or rejects the manifest. The timeout error quotes `doing`. */
 export async function settled(
   { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
   doing: string,
@@ -124,7 +124,7 @@ export async function settled(
         throw error
       })
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
-    // The new plan may arrive late, so a missing app is a conflict only if the app was seen before.
+    // If this manifest version was listed and is now gone, someone replaced it. If it was never listed, keep waiting.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
     if (app !== null && app.state !== 'pending') return app
     if (app?.reason != null && app.reason !== last?.reason) context.remark(`not yet: ${app.reason}`)

@@ -32,7 +32,7 @@ export function fateOf(
   const spaces = new Set(
     without(dropped, kept).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
   )
-  // Deleting a Namespace deletes everything in it, regardless of the owner.
+  // Objects in a deleted Namespace are deleted with it, even if another app owns them.
   const staying = kept.filter(({ namespace }) => namespace === null || !spaces.has(namespace))
   const deleted = without(dropped, staying)
   const lines = [
@@ -47,7 +47,10 @@ export function fateOf(
 export const lacksHeading = (name: string): string =>
   `The new manifest of ${name} lacks these objects. Kubernetes deletes them:`
 
-/** The kinds whose deletion destroys further data. Such objects are listed first, and never truncated. */
+/**
+ * The Kubernetes kinds whose deletion also destroys other data. The prompt lists all such
+ * objects, and lists them first.
+ */
 const LOSSES: ReadonlyMap<string, string> = new Map([
   ['Namespace', 'with everything in it, volumes too'],
   ['PersistentVolumeClaim', 'with the data on its volume'],

@@ -18,7 +18,10 @@ export interface GivenArchive {
 }
 
 const DOCUMENT_BYTES_MAX = 1024 ** 2
-/** The hint advises against `>`, because PowerShell's redirection corrupts binary output. */
+/**
+ * The hint for creating an image archive. It advises against `>`, because PowerShell's
+ * redirection corrupts binary data.
+ */
 const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
 
 const dockerSchema = z.array(z.object({ RepoTags: z.array(z.string()).nullish() }))
@@ -47,7 +50,7 @@ export async function openArchive(name: string): Promise<GivenArchive> {
 async function contentOf(
   path: string,
 ): Promise<Pick<Archive, 'images' | 'architectures'> & Pick<ImageFile, 'read'>> {
-  // The archive is read several times, so it cannot be a pipe.
+  // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
   const read = await unpackedReader(path)
   const architectures = new Set<string>()
@@ -71,7 +74,9 @@ async function contentOf(
   }
 }
 
-/** Returns the image name if it is fully qualified. containerd imports short names as is, and Kubernetes misses them. */
+/**
+ * Returns the image's name only if it is fully qualified, because Kubernetes cannot find an image with a short name.
+ */
 function nameInIndex({ annotations }: z.infer<typeof indexSchema>['manifests'][number]): string[] {
   const name =
     annotations['io.containerd.image.name'] ?? annotations['org.opencontainers.image.ref.name'] ?? ''

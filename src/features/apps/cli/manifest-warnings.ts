@@ -18,7 +18,9 @@ import {
 } from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
 
-/** Returns the warnings. `brought` has the local manifests; the content of manifests with a `url` is unknown here. */
+/**
+ * Warns about objects that new settings would delete. Only the content of local manifests (`brought`) is known here.
+ */
 export async function manifestWarnings(
   current: ClusterSettings,
   wanted: ClusterSettings,

@@ -45,7 +45,8 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {
-    // Images can exist without a manifest if the first `apply` was interrupted, or `muster config` removed it.
+    // An app can have images but no manifest, if its first `apply` was interrupted or `muster config`
+    // removed the manifest.
     if (await dropUnusedImages(name, '', options, context)) {
       const message = `the images of ${name} ${options.dryRun ? 'would be' : 'are'} removed`
       return options.json

@@ -81,7 +81,7 @@ export class AppImages {
     const planned = driver.plan()
     if (planned === null) return
     const { archives = [] } = planned
-    // A cluster that never had an archive has nothing to delete.
+    // Skip containerd if the plan has never listed an image archive, because there is nothing to import or delete.
     const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
     const sums = archives.map(({ sha256 }) => sha256)
     const of = [containerd !== null, ...sums].join()

@@ -63,7 +63,8 @@ export function localContainerd(
       })),
     used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
     async import(path, { sha256, images }) {
-      // The first pod unpacks the image with the right snapshotter, and syncs it (power-cut/synced-images.ts).
+      // Skip unpacking: the first pod unpacks the image with the right snapshotter (see also
+      // power-cut/synced-images.ts).
       await ctr('images', 'import', '--no-unpack', path)
       for (const name of images) await ctr('images', 'label', name, PINNED, `${ARCHIVE}=${sha256}`)
     },

@@ -5,8 +5,8 @@ import type { BackupSchedule } from '../../../core/plan/backup.ts'
 const DAY_MS = 86_400_000
 
 /**
- * How many backups are retained for each trigger, which is also the prefix of their names. Three backups reach back to
- * before a change, its correction and its rollback.
+ * How many event-triggered backups are retained, by trigger. The trigger is also the prefix of the backup's name. With
+ * three, the state before a bad change is still available after an attempted fix and a rollback.
  */
 const KEPT_OF = { 'before-change': 3, 'new-volume': 3 } as const
 export type Occasion = keyof typeof KEPT_OF
@@ -23,7 +23,9 @@ export interface BackupSeen {
   readonly isVerified: boolean
 }
 
-/** How long each server gets to save a due backup before the next server tries. A large datastore fits. */
+/**
+ * How long each server gets to save a due backup before the next server tries. This is enough for a large datastore.
+ */
 export const BACKUP_TURN_MS = 5 * 60_000
 /** A due backup counts as overdue after this time, in which the servers have had one or two attempts each. */
 export const BACKUP_LATE_MS = 6 * BACKUP_TURN_MS
@@ -53,7 +55,8 @@ export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], 
 }
 
 /**
- * Whether this server should save the due backup now. The first server rotates, and the others follow in case it fails.
+ * Whether this server should save the due backup now. The servers try one after another until one succeeds, and a
+ * different server goes first for each backup.
  * @param since the time at which this daemon started
  */
 export function isOwnTurn(
@@ -70,7 +73,10 @@ export function isOwnTurn(
   return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_TURN_MS
 }
 
-/** Whether this server uploads a backup. Its creator does, or else the first reachable server by name. */
+/**
+ * Whether this server uploads a backup. The server that saved it does if reachable, or else the
+ * first reachable by name.
+ */
 export function sendsBackup(
   maker: string,
   self: string,
@@ -81,8 +87,9 @@ export function sendsBackup(
 }
 
 /**
- * Returns the IDs of the backups that have `keep` newer verified backups. Scheduled backups, manual backups and each
- * trigger are counted separately, so that a series of changes does not displace the daily backups.
+ * Returns the IDs of the backups to delete, because at least `keep` newer verified backups exist. Scheduled, manual and
+ * each type of event-triggered backups are counted separately, so that a series of changes does not displace the daily
+ * backups.
  * @param seen may list a backup once for each location that has it
  */
 export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: number): string[] {
@@ -104,7 +111,7 @@ export function overdueMs(
   since: number,
   now: number,
 ): number | null {
-  // Use the last due time whose grace period has ended, so that a later due time cannot hide a missed backup.
+  // Check the latest scheduled time whose grace period is over. With short intervals, the very latest is never overdue.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
   const newest = newestOf(seen, now)
   return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest

@@ -23,11 +23,13 @@ export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'
 export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   readonly bytes: number
   readonly keys: number
-  /** The settings that the new cluster needs for this data, or null if they are unknown. */
+  /** The settings that the new cluster needs to use the imported datastore, or null if they are unknown. */
   readonly needed: NeededSettings | null
-  /** False if no Node lists the server arguments. `needed` then covers only Secrets encryption. */
+  /**
+   * Whether the old k3s server's arguments were found. If not, `needed` has only the setting for Secrets encryption.
+   */
   readonly isComplete: boolean
-  /** The files that the needed arguments refer to. */
+  /** The files that the imported k3s arguments refer to, such as an audit policy. */
   readonly files: readonly string[]
   /** The Nodes to which muster would give a different name. */
   readonly renamed: readonly { readonly from: string; readonly to: string }[]

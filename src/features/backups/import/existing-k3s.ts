@@ -133,7 +133,7 @@ async function takeSnapshot(
   const keys = await etcdCredentials({ server })
   const authority = caHash(await readFile(join(server, 'tls/server-ca.crt'), 'utf8').catch(() => ''))
   const token = await readFile(join(server, 'token'), 'utf8').catch(() => '')
-  // A password may contain colons.
+  // Strip the token's `K10HASH::USER:` prefix instead of splitting at colons, because the password may contain colons.
   const password = token.trim().replace(/^K10[0-9a-f]*::[^:]*:/, '')
   if (keys === null || authority === null || password === '')
     throw new BackupError(
@@ -181,8 +181,8 @@ async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 's
 }
 
 /**
- * Kubernetes lets these keys expire, but k3s' conversion from SQLite drops their leases. The Service `kubernetes`
- * would then list the old server's address for ever.
+ * The etcd key prefixes to delete from an imported datastore. These keys normally expire, but lose their leases when
+ * k3s converts from SQLite. The `kubernetes` Service would then list the old server's address forever.
  */
 const EXPIRING = ['/registry/masterleases/', '/registry/peerserverleases/', '/registry/events/']
 
@@ -250,7 +250,7 @@ async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>)
   }
 }
 
-/** Whether the conversion has finished. k3s writes the bootstrap data with the CA keys last. */
+/** Whether k3s has finished converting SQLite to etcd, which is the case once it has written its bootstrap data. */
 async function isConverted(server: string): Promise<boolean> {
   const keys = await etcdCredentials({ server })
   if (keys === null || existsSync(join(server, 'db/state.db'))) return false

@@ -114,7 +114,7 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
       : ['etcd itself is missing: name it in distribution.download, or install it on each machine']),
   ]
   const parts = programsFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
-    // A mirror may use one name for all architectures.
+    // Put the architecture into the file name, because a mirror may use the same name for all architectures.
     const file = `etcd-${arch}.tar.gz`
     const named = url === null ? file : fileOf(url)
     const version = /v\d+\.\d+\.\d+/.exec(named)?.[0] ?? ''
@@ -184,7 +184,7 @@ export function systemPart(word: string, architectures: readonly string[]): Bund
   return { what, name, arch: null, source: null, file: name, from: { kind: 'path', path } }
 }
 
-/** Removes credentials and signatures from a URL, because anyone who finds the USB stick can read the bundle. */
+/** Removes credentials and signatures from a URL before it is stored in the bundle, which is not encrypted. */
 const sourceOf = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
 
 const fileOf = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))

@@ -62,7 +62,10 @@ function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
 
 const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
 
-/** Returns the arguments for `muster upgrade`. Several images need URLs, but machines find them by checksum. */
+/**
+ * Returns the `muster upgrade` arguments for a bundle's OS images. Images for several architectures are given as URLs
+ * with checksums. Machines find them in the bundle by checksum, and do not download them.
+ */
 function wordsOf(images: readonly BundledFile[]): string[] {
   const [first, ...more] = images
   if (first === undefined) return []

@@ -72,7 +72,8 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        // The --allow-unchecked checkbox is on this form, so an inconclusive check must not prevent it from opening.
+        // Tolerate an inconclusive volume check here, or the user could never reach the form's
+        // --allow-unchecked checkbox.
         await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
       execute: (by) =>

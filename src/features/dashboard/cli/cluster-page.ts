@@ -49,9 +49,9 @@ export interface ClusterPage {
   readonly leaving: AbortSignal
 }
 
-/** The dashboard refreshes every 2 s, which is too often to list the volumes from Kubernetes. */
+/** How long the volume list is cached, so that Kubernetes is not queried on every 2 s refresh of the dashboard. */
 const VOLUMES_CACHE_MS = 10_000
-/** Shorter than the 5 s after which the browser script reports the daemon as unreachable. */
+/** The timeout for listing volumes. It must be below 5 s, after which the browser reports the daemon as unreachable. */
 const VOLUMES_TIMEOUT_MS = 4_000
 const volumesByCluster = new Map<string, Promise<Listing | null>>()
 

@@ -65,7 +65,7 @@ async function serveDashboard(
     (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
   const known = isNamed ? 0 : readContexts(contextsPath(io)).all.size
   const isList = await showsClusterList(known, context.cluster(), () => context.connect(options))
-  // A missing daemon or an unusable key is reported before anybody opens a browser.
+  // Check the key and the daemon now, so that errors are reported before the user opens a browser.
   context.keyFor(options)
   if (!isList) await context.connect(options).status()
 

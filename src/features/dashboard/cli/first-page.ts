@@ -1,7 +1,10 @@
 /** Decides whether `muster dashboard` starts with the list of clusters or with a single cluster. */
 import type { DaemonClient } from '../../../host/api/client.ts'
 
-/** @param current the cluster selected with `muster context use`, if any */
+/**
+ * Whether the dashboard starts with the list of clusters.
+ * @param current the default from `muster context use`
+ */
 export async function showsClusterList(
   contextCount: number,
   current: string | null,

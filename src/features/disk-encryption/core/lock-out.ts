@@ -21,7 +21,9 @@ export type DiskReport = z.infer<typeof diskReportSchema>
 export const CHECK_UNLOCK_SERVERS =
   'keep the machine powered on until one of its unlock servers is back, or it will need the recovery key; run `muster disk check` on the machine to test them'
 
-/** Lists a disk's problems. Members whose ID is not in `alive` are already reported as unreachable elsewhere. */
+/**
+ * Lists a disk's encryption problems. Unlock servers that are not in `alive` are reported elsewhere, as unreachable.
+ */
 export function diskProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const damaged: HostProblem = {
     code: `disk.recovery-fails.${name}`,
@@ -71,8 +73,8 @@ export interface MemberDisk {
 }
 
 /**
- * Vetoes a departure unless each disk that the leaving machine has a key for confirms another unlock server. A key on
- * another member is no proof, because the binding to that key may have failed.
+ * Refuses to let a machine leave if another member's disk may depend on it for unlocking. Each such member must report
+ * another working unlock server. It is not enough that another server has a key, because binding to it may have failed.
  */
 export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]): Veto | null {
   const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
@@ -104,7 +106,7 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
 export type DiskState = DiskReport | 'unencrypted' | 'unknown'
 
 /**
- * Warns about disks whose last unlock server leaves, because `settle` then stores a clear key on them.
+ * Warns about disks that would lose their last unlock server, because their key is then stored on the disk unencrypted.
  * @param remaining the members that stay
  * @param ownDisk shows whether the cluster uses encryption, even if no other machine answers
  */
@@ -114,7 +116,7 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
-  // A report also lists tang servers that the disk is not bound to, so only a working server counts.
+  // Count an external Tang server only if it can unlock the disk, because it may be configured but not yet bound.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(

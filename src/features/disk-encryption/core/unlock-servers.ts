@@ -21,7 +21,10 @@ export interface Binding {
   readonly slot: number
   /** The unlock server. */
   readonly keeper: UnlockServer
-  /** The node ID that created the binding, and whose revocation invalidates it. `muster reset` changes a node's ID. */
+  /**
+   * This machine's node ID when it created the binding (`muster reset` changes the ID). Revoking
+   * that ID voids the binding.
+   */
   readonly owner: string
   /** Identifies the unlock server's key that the passphrase is encrypted to. */
   readonly key: string
@@ -44,7 +47,7 @@ export interface ClusterView {
   readonly tang: readonly UnlockServer[]
 }
 
-/** How many agents a disk binds to in addition to all servers, because the servers may be on another LAN. */
+/** How many agents a disk uses as unlock servers in addition to the cluster's servers, which may be on another LAN. */
 const AGENTS_MAX = 3
 /** Above this many bindings, those to unreachable unlock servers are dropped, because LUKS2 has only 32 key slots. */
 const BINDINGS_MAX = 16
@@ -68,12 +71,17 @@ export function wantedUnlockServers(
 }
 
 export interface HeaderUpdate {
-  /** Whether the header must have a clear key. The caller must write it before dropping any binding. */
+  /**
+   * Whether the LUKS2 header must hold an unencrypted key. The caller must write that key before removing any key slot.
+   */
   readonly hasClearKey: boolean
   readonly drop: readonly Binding[]
 }
 
-/** Decides how to update the header. `best` has the binding that just worked for each wanted unlock server. */
+/**
+ * Decides which bindings to remove from the LUKS2 header, and whether the disk needs an unencrypted key to boot.
+ * @param best the binding that has just passed its test, for each unlock server that the disk should use
+ */
 export function settle(
   view: ClusterView,
   { bindings, hasClearKey }: { readonly bindings: readonly Binding[]; readonly hasClearKey: boolean },
@@ -82,7 +90,8 @@ export function settle(
   const { self, tang, others } = view
   if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
   const isMember = whyLeft(view, self) === undefined
-  // A machine that has left cannot bind again, so it keeps servers that were removed as dead and still have its key.
+  // An unlock server that was removed as dead still has its keys. If this machine has also left the cluster, it keeps
+  // the binding to that server, because it can no longer create new bindings.
   const hasLeft = ({ keeper }: Binding): boolean => {
     const why = whyLeft(view, keeper.id)
     return why === 'dead' ? isMember : why !== undefined
@@ -96,14 +105,16 @@ export function settle(
   const isReplaced = (binding: Binding): boolean =>
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
-  // A machine that has left the cluster may be sold or discarded, so it never stores a new clear key.
+  // Only a member may fall back to an unencrypted key on disk, because a machine that has left may
+  // be sold or discarded.
   const isLockedOut = drop.length === bindings.length && isMember
   return { drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
 /**
- * Whether this unlock server deletes its key for the disk of `owner`. A removed owner still needs the key for a factory
- * reset or to rejoin. An unlock server that left permanently deletes all keys, as it would miss later revocations.
+ * Whether this unlock server deletes its key for the disk of `owner`. It does if `owner` was revoked, but not if
+ * `owner` was only removed, because that machine must still boot to reset or rejoin. An unlock server that has itself
+ * left permanently deletes all keys, because it would not learn of later revocations.
  */
 export const forgetsKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
   whyLeft(view, owner) === 'revoked' || (whyLeft(view, view.self) ?? 'dead') !== 'dead'

@@ -18,7 +18,9 @@ const STEADY_MS = 60_000
 const MOVE_MS = 2 * 60_000
 
 export interface SpreadState {
-  /** The time since which each app has been on one machine although it could be spread. */
+  /**
+   * For each app, the time since which all its pods have been on one machine although another machine was available.
+   */
   readonly crowded: ReadonlyMap<string, number>
   /** The evictions whose outcome is not known yet, keyed by app. */
   readonly moves: ReadonlyMap<string, { readonly pod: AppPod; readonly at: number }>
@@ -27,12 +29,17 @@ export interface SpreadState {
 export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map() }
 
 export interface SpreadAction {
-  /** `give-up` annotates the pod as not movable, for the next leader and for `muster status`. */
+  /**
+   * `give-up` annotates the pod as not movable, so that later leaders and `muster status` know that
+   * eviction did not help.
+   */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
 }
 
-/** Whether no rollout or restore is running. Both move pods themselves, so spreading waits for them. */
+/**
+ * Whether no rollout or restore is running. Both move pods, so muster evicts no pods for rebalancing in the meantime.
+ */
 export const isCalm = (status: StatusDocument): boolean =>
   machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&
@@ -54,7 +61,7 @@ export function spreadApps(
     const [pod] = serving.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
     const move = before.moves.get(key)
-    // If the pod is still serving, its PodDisruptionBudget has blocked the eviction.
+    // Check whether the evicted pod is gone. If it still serves, its PodDisruptionBudget has blocked the eviction.
     const hasLeft = move !== undefined && serving.every(({ uid }) => uid !== move.pod.uid)
     if (hasLeft && crowding.cause === 'short') moves.set(key, move)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue

@@ -39,7 +39,9 @@ Examples:
   muster shutdown --yes --timeout 2m --why "UPS battery low"
   muster --cluster shop-12 shutdown`
 
-/** The grace period after the timeout, in case the server loses power without closing the connection. */
+/**
+ * How long the CLI waits beyond --timeout before giving up on a server that lost power without closing the connection.
+ */
 const LATE_MS = 5_000
 
 export function addShutdown(program: CliCommand, context: Context): void {

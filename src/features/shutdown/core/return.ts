@@ -4,7 +4,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { RETURN_MS, type ShutdownRecord } from '../../../core/shutdown/order.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
-/** How long apps wait for missing machines. By then their Nodes are NotReady, and get no pods. */
+/** How long apps wait for machines to boot after a shutdown. By then, missing Nodes are NotReady and get no pods. */
 export const APPS_WAIT_MS = 2 * 60_000
 
 type Member = Pick<StatusNode, 'id' | 'name' | 'alive' | 'stage'>

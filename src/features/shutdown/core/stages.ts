@@ -25,7 +25,7 @@ const BACKUP_MIN_MS = 5_000
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
   until - timeoutMs * (1 - ENDS[stage])
 
-/** A member's response to a shutdown call, whether or not the call carried an order. */
+/** A member's response to a shutdown request or to a poll of its shutdown progress. */
 export const shutdownReportSchema = z.object({
   boot: z.string().max(64),
   now: z.number(),
@@ -52,7 +52,7 @@ export interface ShutdownView {
   readonly hasDatastore: boolean
 }
 
-/** A member's state during a shutdown. `silent` means unreachable. Only release 15 reports `older`. @until 15 */
+/** A member's state during a shutdown. `silent` means unreachable. Only earlier releases report `older`. @until 15 */
 export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
 type PeerState = z.infer<typeof peerStateSchema>
 
@@ -69,14 +69,18 @@ const isAwaited = (peer: ShutdownPeer): boolean => ['on', 'going'].includes(stat
 const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
   peers.filter(({ role }) => role === 'server')
 
-/** Whether a majority of the servers is up. Datastore health is ignored, so that an election is waited for. */
+/**
+ * Whether a majority of the servers is up. Datastore health is ignored, so that an etcd election is not a lost quorum.
+ */
 function hasQuorum(view: ShutdownView): boolean {
   const others = otherServers(view)
   const up = others.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
   return up.length + 1 >= majorityOf(others.length + 1)
 }
 
-/** Whether this server stops the apps and saves the backup. Both steps are safe to repeat or to take over. */
+/**
+ * Whether this server is the one that stops the apps and saves the backup. Another server can safely repeat both steps.
+ */
 export const isWorker = (view: ShutdownView): boolean =>
   view.self.isServing &&
   !otherServers(view).some(
@@ -88,8 +92,8 @@ export const isWorker = (view: ShutdownView): boolean =>
   )
 
 /**
- * Whether this server may start stopping the apps. If it adopted the stage from another server, it must first hear from
- * all members. Otherwise it would leave their apps running, and still finish the stage.
+ * Whether this server may start stopping the apps. It first waits until all reachable members have responded to the
+ * shutdown, or the announcement has timed out, because apps are stopped only on members known to take part.
  */
 export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
   isWorker(view) &&
@@ -142,7 +146,7 @@ function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
 export const shutdownProgressSchema = z.object({
   stage: stageSchema,
   remarks: warningsSchema,
-  /** All machines, starting with the reporting server. `why` explains the state `stays`. */
+  /** All machines, starting with the reporting server. For a machine that stays powered on, `why` gives the reason. */
   machines: z.array(
     z.object({ name: z.string(), role: z.string(), state: peerStateSchema, why: z.string().nullable() }),
   ),
