@@ -21,7 +21,7 @@ export type FileLine = Inferred<typeof fileLineSchema>
 
 export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
 export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
-/** The machines and stores that could not be listed. */
+/** The machines and backup locations that could not be listed, each with the reason. */
 const silent = z.array(namedWhySchema)
 
 export const VOLUME_ROUTES = {

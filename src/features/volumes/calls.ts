@@ -1,4 +1,6 @@
-/** What servers ask of other machines about volumes. A call may take hours, and ends when either side falls silent. */
+/**
+ * Defines the volume RPCs that servers send to machines. A call may take hours, and fails if a side stops responding.
+ */
 
 import { isAbsolute, resolve } from 'node:path'
 import * as z from 'zod'
@@ -30,7 +32,10 @@ const listener = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().ma
 const asideSchema = z.string().max(4_200).nullable()
 
 const CALLS = {
-  /** `unknown`: there is a directory, but muster has neither saved nor restored it on this disk. */
+  /**
+   * Checks a volume's directory. `unknown` means it exists, but muster has never backed it up or
+   * restored it on this disk.
+   */
   look: { asks: ofPath, gives: z.enum(['missing', 'unknown', 'known']) },
   save: {
     asks: ofPath.extend({
@@ -48,21 +53,24 @@ const CALLS = {
     }),
     gives: savedSchema,
   },
-  /** Removes what an earlier restore left, and checks that one of this size can work. */
+  /** Deletes the leftovers of an earlier restore, and checks that a backup of this size can be restored. */
   clear: { asks: ofPath.extend({ bytes: z.number(), diskBytes: z.number().optional() }), gives: z.null() },
-  /** Restores a snapshot beside the volume. */
+  /** Restores a restic snapshot into a temporary directory next to the volume. */
   fetch: {
     asks: ofPath.extend({ repository: repositorySchema, snapshot: snapshotIdSchema, order: z.uuid() }),
     gives: z.null(),
   },
-  /** Puts that in the volume's place. It can be repeated. Both calls say where the former data went. */
+  /** Replaces the volume's directory with the restored one, and returns the old data's new path. It is idempotent. */
   swap: { asks: ofPath.extend({ order: z.uuid() }), gives: asideSchema },
   retire: { asks: ofPath, gives: asideSchema },
-  /** One pass of a move: the target listens, the source sends, and the target syncs. 0.3.0 lacks these calls. */
+  /**
+   * The calls for one rsync pass of a move: the target listens, the source sends, and the target flushes the data to
+   * disk. muster 0.3.0 lacks these calls.
+   */
   receive: { asks: ofPath.extend({ order: z.uuid(), host }), gives: listener },
   send: { asks: ofPass.extend({ to: listener.extend({ host }) }), gives: z.null() },
   seal: { asks: ofPass, gives: z.null() },
-  /** These two go to servers. */
+  /** Lists a claim's backups. This call and `wake` are sent only to servers. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   wake: { asks: z.null(), gives: z.null() },
 }
@@ -96,7 +104,7 @@ const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof r
   isForServers: true,
 }
 
-/** The machine may or may not have done what it was asked. */
+/** The error for a call that got no response, so the machine may or may not have executed the request. */
 export class Unanswered extends VolumeError {
   override readonly name = 'Unanswered'
 
@@ -108,7 +116,7 @@ export class Unanswered extends VolumeError {
 export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
   handleDedicated(VOLUME_CALL, async ({ name, asked }, signal) => {
     try {
-      // TypeScript cannot see that the schema and the handler belong to the same name.
+      // The cast is needed because TypeScript cannot tell that the schema and the handler belong to the same call.
       const given = await handlers[name](CALLS[name].asks.parse(asked) as never, signal)
       return { kind: 'done' as const, given }
     } catch (error) {

@@ -1,4 +1,4 @@
-/** Streams a file or directory of a backup to the API client. No app is stopped, and no order is placed. */
+/** Streams a file or directory of a backup to the API client. The volume and its app are not affected. */
 import { once } from 'node:events'
 import { join } from 'node:path'
 import * as z from 'zod'

@@ -1,4 +1,7 @@
-/** Finds the data that no claim uses: backups of deleted claims, and set-aside copies. Deletes a copy on request. */
+/**
+ * Finds unused data: backups of deleted claims, and old directories left by restores and moves,
+ * which it can also delete.
+ */
 import * as z from 'zod'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
@@ -15,7 +18,9 @@ import type { Volumes } from './volumes.ts'
 const LIST_MS = 90_000
 const ITEMS_MAX = 10_000
 const LISTING = { request: z.object({}), isForServers: true } as const
-/** Lists the claims that have a repository in a server's stores, and the stores that could not be read. */
+/**
+ * The peer RPC that lists the claims of which a server has backups, and the backup locations that it could not read.
+ */
 const CLAIMS = peerCall({ ...LISTING, about: 'volume-claims', item: claimSchema.or(namedWhySchema) })
 const COPIES = peerCall({ ...LISTING, about: 'volume-copies', item: setAsideSchema.omit({ machine: true }) })
 const DISCARD = peerCall({
@@ -94,7 +99,8 @@ export async function discardCopy(
   for (const volume of (await readInventory(api)).volumes) {
     if (isWithin(volume.path, path))
       throw new VolumeError(`${path} has the volume of ${volume.claim}`, 'delete that claim first')
-    // During a swap, the set-aside copy can be the only copy of the data.
+    // Refuse while an operation runs on the volume, because the renamed old directory may then be the
+    // only copy of the data.
     if (volume.record?.order && path.startsWith(`${volume.path}.`))
       throw new VolumeError(
         `a job is running on ${volume.claim}`,

@@ -58,7 +58,8 @@ async function prepare({ address, password, args, env }: Repository, { isUrgent 
       RESTIC_REPOSITORY: address,
       RESTIC_PASSWORD: password,
       RESTIC_FROM_PASSWORD: password,
-      // One thread limits memory and CPU use; `nice` has no effect on processes in other cgroups.
+      // Limit background runs to one thread to save CPU and memory. `nice` does not yield to pods,
+      // which are in other cgroups.
       ...(isUrgent ? {} : { GOMAXPROCS: '1' }),
     },
     [Symbol.asyncDispose]: async () => await cache?.remove(),
@@ -98,7 +99,7 @@ export function saveDirectory(
 ) {
   const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ')
   const args = [
-    // Each connection has its own TCP window: see receive-window.ts.
+    // Use one connection, because each further one would add to the data in flight that receive-window.ts limits.
     '--option=rest.connections=1',
     `--host=${machine}`,
     `--time=${time}`,
@@ -112,7 +113,9 @@ export function saveDirectory(
   )
 }
 
-/** Turns runs of zeros into holes. fallocate changes the mtime and drops capabilities, so those are saved in $0. */
+/**
+ * A script that makes files sparse. It preserves their mtime and capabilities, which fallocate changes, in the file $0.
+ */
 const DIG_HOLES = `keep() { cp --attributes-only --preserve=mode,timestamps,xattr "$@"; }
 for file; do keep "$file" "$0"; fallocate --dig-holes "$file" || :; keep "$0" "$file"; rm "$0"; done`
 

@@ -181,7 +181,7 @@ export class Volumes {
       return BUSY_MS
     }
     if (!runsControlPlane(this.#options)) {
-      // A server that is starting polls quickly: after a power cut during a restore, an app waits for the first pass.
+      // Poll quickly while this server starts, because an app may be waiting for an interrupted restore to be finished.
       if (this.#isBackupServer()) return BUSY_MS
       this.#scheduler.volumes = null
       return IDLE_MS
@@ -229,7 +229,10 @@ export class Volumes {
     }
   }
 
-  /** Readiness is not required: a busy server is briefly unready at times, while its API mostly still responds. */
+  /**
+   * Whether this machine runs volume jobs. Readiness is ignored, because a busy, unready server's
+   * API usually still works.
+   */
   #isBackupServer(): boolean {
     const kind = this.#options.distribution()?.kind ?? 'none'
     return isKubernetes(kind) && this.#options.status().self.role === 'server'

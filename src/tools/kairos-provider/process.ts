@@ -5,7 +5,7 @@ import { answerEvent } from './provider.ts'
 export async function answerKairos(event: string, text: string, version: string): Promise<string> {
   const answer = await answerEvent(event, text, {
     root: '/',
-    // muster's launcher script sets MUSTER_LAUNCHER to its own path.
+    // The agent-provider-muster script sets MUSTER_LAUNCHER to the path of the muster command next to it.
     muster: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
     version,
     run: async (program, args) =>

@@ -1,7 +1,7 @@
 /**
- * Backs up the datastore soon after a workload, a volume or a cluster setting has changed, and tracks which volumes have
- * their app off site (rule 18). It reads the state before the backup, and stores its hashes in a ConfigMap once the folder
- * or bucket has a verified copy. So it compares no clocks.
+ * Backs up the datastore soon after a workload, a volume or a cluster setting has changed. It also tracks which volumes
+ * have their app's Kubernetes objects in an off-site datastore backup (rule 18). To avoid comparing clocks, it hashes
+ * the objects before each backup, and stores the hashes in a ConfigMap once an off-site copy is verified.
  */
 import { hash } from 'node:crypto'
 import * as z from 'zod'
@@ -16,7 +16,7 @@ import type { BackupServer } from './backup-server.ts'
 
 export interface DatastoreBackups {
   settings(): object
-  /** The names of the folder and the bucket. Empty if automatic datastore backups are off. */
+  /** Names the backup directory and S3 bucket. Empty if automatic datastore backups are off. */
   destinations(): readonly string[]
   afterAppChange(): Promise<{ readonly id: string }>
   list(): Promise<{ readonly backups: readonly ({ readonly id: string } & Pick<ListedBackup, 'places'>)[] }>
@@ -29,12 +29,12 @@ const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemo
 const INTERVAL_MS = 2 * 60_000
 /** A backup that has not reached a destination after this long is made again. */
 const REPEAT_MS = 60 * 60_000
-/** Other servers leave the backup to the leader for this long. The leader may run an older release. */
+/** How long a follower waits before it saves the datastore backup itself, in case the leader is too old to do so. */
 const FOLLOWER_MS = 5 * 60_000
 
 const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
 
-/** Ignores the replica count, which an autoscaler changes all the time. */
+/** The workload fields whose change triggers a backup. The replica count is left out, because autoscalers change it. */
 const workloadSchema = z
   .object({
     metadata: metadataSchema,
@@ -46,7 +46,10 @@ const workloadSchema = z
     )
     return { namespace, uid, claims, template: hashOf(spec) }
   })
-/** `state` is a hash of everything that triggers a backup, and `volumes` has one for each volume with its workloads. */
+/**
+ * Hashes of a datastore backup's contents. `state` covers everything whose change triggers a backup. `volumes` has one
+ * hash for each volume together with the workloads that use it.
+ */
 const contentsSchema = z.object({ state: z.string(), volumes: listOf(z.string()) })
 type Contents = z.infer<typeof contentsSchema>
 const placesSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
@@ -55,7 +58,7 @@ const storedSchema = z.object({ metadata: metadataSchema, data: section({ places
 export class AppBackups {
   readonly #datastore: DatastoreBackups
   #workloads: readonly z.infer<typeof workloadSchema>[] = []
-  /** What the newest datastore backup in each place is known to contain. */
+  /** What the newest datastore backup in each off-site destination is known to contain. */
   #saved: Record<string, Contents> | null = null
   /** The backup that this server made, until all destinations have it. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
@@ -73,7 +76,9 @@ export class AppBackups {
       volumes.includes(this.#keyOf(volume)) ? place : [],
     )
 
-  /** A restored ConfigMap describes a backup that newer ones may have replaced. */
+  /**
+   * After a datastore restore, forgets what the off-site backups contain, because the restored list may be out of date.
+   */
   noteRestore(): void {
     this.#wasRestored = true
     this.#saved = null
@@ -105,7 +110,8 @@ export class AppBackups {
       .filter((place) =>
         isLeader ? saved[place]?.state !== state : keys.some((key) => !saved[place]?.volumes.includes(key)),
       )
-    // A cluster without apps may be a replacement, whose backups should not hide those of the lost cluster.
+    // Skip the backup if there are no apps. An empty cluster may be the replacement for a lost cluster, and its backup
+    // must not be mistaken for the one to restore.
     if (outdated.length === 0 || keys.length + this.#workloads.length === 0) {
       this.#outdatedSince = null
       this.#pending = null

@@ -1,4 +1,4 @@
-/** Backs up one volume to this server, and copies the backup to the folder and the bucket. */
+/** Backs up one volume to this server, and copies the backup to the configured backup directory and S3 bucket. */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { backupServerOf } from '../core/jobs.ts'
@@ -16,7 +16,10 @@ import { findBackups } from './find-backups.ts'
 import { isCheckDue, maintain, makingRoom, ownRepository, readableOf } from './repositories.ts'
 import type { Store } from './stores.ts'
 
-/** @throws if this server did not get the backup. Failed copies and checks are stored in the record */
+/**
+ * Backs up a volume. Errors of off-site copies and of integrity checks are saved in the volume's record, not thrown.
+ * @throws if this server did not get the backup
+ */
 export async function backUp(
   server: BackupServer,
   volume: LocalVolume,
@@ -36,7 +39,7 @@ export async function backUp(
   })
   const before = volume.record?.copies ?? []
   const own = copyIn(server.own, before)
-  // An entry without a fault means that the store has the newest backup, so only external entries with problems stay.
+  // Keep only the off-site entries that have an error. An entry without one would claim to have the new backup already.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
   const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
@@ -60,7 +63,7 @@ const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
   fault: null,
 })
 
-/** Copies this server's backups of a volume to the folder and the bucket. `before` has their last check results. */
+/** Copies this server's backups of a volume off site. `before` has each destination's last integrity check result. */
 export async function copyOffSite(
   server: BackupServer,
   volume: LocalVolume,
@@ -124,10 +127,10 @@ export async function sourceOf(
   return source
 }
 
-/** Saves a snapshot to this server's repository, without recording it as the newest backup. */
+/** Saves a restic snapshot to this server's repository, without recording it as the volume's newest backup. */
 export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, work: Work) {
   const { claim, machine, path, name } = volume
-  // Create the key first: a datastore backup that contains the record must also contain the key.
+  // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
   const repository = await ownRepository(server, claim, work)
   const doing = `saving it to ${server.own.place()}`
@@ -154,7 +157,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
         { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
         signal,
       )
-      // If another job has superseded this one, the snapshot is discarded.
+      // This empty update throws if another job has taken over the volume, which discards the new restic snapshot.
       await changeIfCurrent(server, volume, () => ({}))
       return saved
     }),
@@ -174,13 +177,16 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
 const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
   hasShrunk(size) ? size.baseline : size.bytes
 
-/** Reserves the next snapshot's serial, and finds its baseline (rule 19). */
+/**
+ * Reserves the next backup's sequence number, and finds the earlier size against which shrinkage is detected (rule 19).
+ */
 async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
-  // A record may be new, rewritten by an older release, or from a restored datastore. So also ask the stores, once a day.
+  // The volume's record may be incomplete or stale, for example after a datastore restore. So look up the last backup
+  // in the repositories if the record has no baseline size, and otherwise once a day.
   const isKnown = record?.baseline !== undefined && !isCheckDue(server, copyIn(server.own, record.copies))
   const [last] = isKnown ? [] : newestFirst((await findBackups(server, claim, signal)).backups)
-  // restic takes whole seconds.
+  // Round down, because restic accepts snapshot times only in whole seconds.
   const at = 1_000 * Math.floor(server.clock.now() / 1_000)
   const { serial } = await changeIfCurrent(server, volume, (current) => ({
     serial: Math.max(at, (current.serial ?? current.backup?.at ?? 0) + 1, last ? serialOf(last) + 1 : 0),

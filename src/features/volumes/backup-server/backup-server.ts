@@ -19,7 +19,7 @@ export interface BackupServer {
   readonly clock: Clock
   readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
   readonly call: Call
-  /** The store on this server's own disk. */
+  /** The backup storage on this server's own disk. */
   readonly own: Store
   readonly external: readonly Store[]
   readonly log: WriteLog
@@ -42,7 +42,7 @@ export function livingMachine({ view }: BackupServer, name: string): Machine {
   return machine
 }
 
-/** Tells all servers that a record has changed. A server that misses the call sees the change in its next pass. */
+/** Tells all servers that a volume's record has changed. A server that misses the call notices at its next poll. */
 export function wakeServers({ view, call }: BackupServer): void {
   for (const peer of view().machines.filter(({ isServer, alive }) => isServer && alive))
     void call(peer, 'wake', null, new AbortController().signal).catch(() => undefined)

@@ -1,4 +1,4 @@
-/** Limits how long volume jobs can take, and how long they wait for a folder or bucket (rule 21). */
+/** Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21). */
 import { once } from 'node:events'
 import { durationText } from '../../../core/base/setting-keys.ts'
 import type { LocalVolume } from '../core/record.ts'
@@ -8,7 +8,7 @@ import type { Store } from './stores.ts'
 
 type Task<T> = (signal: AbortSignal) => Promise<T>
 
-/** The interval and the timeout of the probes that check whether a store still responds. */
+/** The interval and the timeout of the probes that check whether a backup destination still responds. */
 export const PROBE_MS = 20_000
 const HINT = 'check the disks and the network connections that the backup uses'
 
@@ -58,7 +58,9 @@ export async function findWithin(
   )
 }
 
-/** Runs a task until its store fails two probes in a row. restic itself would retry for many minutes. */
+/**
+ * Runs a task, and aborts it if the backup destination fails two probes in a row. restic would retry for many minutes.
+ */
 export function whileResponding<T>(
   server: BackupServer,
   store: Store,

@@ -4,7 +4,9 @@ import { VolumeError } from '../errors.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import type { BackupServer } from './backup-server.ts'
 
-/** Returns the method to send to the volume's machine, which checks that the dump was written. */
+/**
+ * Runs the app's dump command. Returns the details that the volume's machine needs to check that a dump was written.
+ */
 export async function dump(
   { api, exec }: BackupServer,
   claim: string,

@@ -1,6 +1,7 @@
 /**
- * Executes an order, in the steps of features/volumes/core/record.ts. Each write to the record checks that this server
- * still owns the order, so a server that was disconnected stops once another server has taken over.
+ * Executes an order (a requested backup, restore or move) in the steps that features/volumes/core/record.ts defines.
+ * Each update of the volume's record checks that this server still owns the order, so a disconnected server stops once
+ * another server has taken over.
  */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
@@ -28,7 +29,9 @@ import { ownRepository, readableOf } from './repositories.ts'
 const RENEW_MS = 2_000
 const NO_SIZE = { bytes: 0 }
 const CLEAN_UP_MS = 60_000
-/** A move repeats its copy while the app runs, until a pass is this short or there were this many passes. */
+/**
+ * A move repeats its copy while the app runs, until one pass takes less than this time or AHEAD_PASSES_MAX is reached.
+ */
 const AHEAD_MS = 10_000
 const AHEAD_PASSES_MAX = 4
 const POD_POLL_MS = 500
@@ -58,7 +61,7 @@ export class OrderRun {
     }
   }
 
-  /** If this throws, the order remains, and the scheduler's next pass finishes or undoes it. */
+  /** Runs, finishes or undoes the operation. If this throws, the scheduler finishes or undoes it in its next pass. */
   async run(job: 'carry out' | 'finish' | 'undo'): Promise<void> {
     const seen = this.#order
     this.#order = { ...seen, by: this.#server.view().self, at: this.#server.clock.now() }
@@ -87,7 +90,9 @@ export class OrderRun {
     }
   }
 
-  /** Runs the steps that can still be undone. Returns false if the order was undone, or handed to another server. */
+  /**
+   * Runs the steps that can still be undone. Returns false if the operation was undone, or handed to another server.
+   */
   async #prepare(): Promise<boolean> {
     const [server, volume, work] = [this.#server, this.#volume, this.#work]
     try {
@@ -120,7 +125,7 @@ export class OrderRun {
       await this.#fetch(await this.#localSource(snapshot, work), work)
       await this.#stopApp()
     } else if (!(await this.#moveDirectly(work))) {
-      // Most of the data reaches this server while the app still runs.
+      // Back up once while the app still runs, so that only the last changes have to be copied while it is stopped.
       const ahead = method === null ? null : await saveHere(server, volume, method, work)
       await this.#clear(ahead?.backup ?? NO_SIZE, work.signal)
       await this.#stopApp()
@@ -168,7 +173,10 @@ export class OrderRun {
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 
-  /** Returns a repository that this server can serve. A bucket's backup is downloaded first: agents get no S3 credentials. */
+  /**
+   * Returns a local repository to restore from. A backup in S3 is downloaded first, because agents
+   * get no S3 credentials.
+   */
   async #localSource({ store: kind, place, id, at, cluster }: Found, work: Work): Promise<Source> {
     const [server, { claim }] = [this.#server, this.#volume]
     const { own, external, tools } = server
@@ -234,7 +242,8 @@ export class OrderRun {
         aside = await server.call(livingMachine(server, to), 'swap', { path, order: id }, this.#work.signal)
       } catch (error) {
         this.#work.signal.throwIfAborted()
-        // The volume's own machine may be between the two renames, so no app may start there until it has answered.
+        // Do not undo an in-place restore whose machine did not respond. That machine may have moved the old directory
+        // away without installing the new one yet, so the app must not start there.
         if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null)
           throw error
         return await this.#undo(errorOf(error))
@@ -243,7 +252,7 @@ export class OrderRun {
     this.#work.report('starting the app')
     await this.#update({ step: 'bind' })
     await bindVolume(server.api, object, machine, to, this.#confirm)
-    // This only speeds up the binding, so errors are ignored.
+    // Prompt Kubernetes to rebind the claim now. Errors are ignored, because Kubernetes rebinds it later anyway.
     await wakeClaim(server.api, server.clock, claim).catch(() => undefined)
     const former =
       aside !== null
@@ -273,7 +282,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // A server that takes over from here must also undo, since the app may have run on the old data again.
+      // Record a step from which a server that takes over also undoes the operation. Finishing it instead could lose
+      // writes, because the app is about to run on its old data again.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>
@@ -281,7 +291,7 @@ export class OrderRun {
       ).catch(() => undefined)
     }
     const text = `the ${kind} of ${claim} failed${kind === 'save' ? '' : ', and its data is as before'}: ${message}`
-    // No operator follows an automatic recovery, so its error goes into the status.
+    // Report the error of an automatic restore in the status, because no operator is watching its progress.
     await this.#end(false, { message: text, hint }, ({ cluster }) =>
       cluster === this.#server.view().cluster
         ? {}

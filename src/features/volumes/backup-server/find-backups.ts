@@ -1,4 +1,4 @@
-/** Lists a claim's backups on the servers, in their folders and in the bucket. */
+/** Lists a PersistentVolumeClaim's backups on the servers' disks, in their backup directories and in the S3 bucket. */
 
 import { type Asks, Unanswered } from '../calls.ts'
 import type { FoundBackups } from '../core/listing.ts'
@@ -9,7 +9,7 @@ import type { BackupServer } from './backup-server.ts'
 import { abandoning, findWithin, withDeadline } from './deadlines.ts'
 import { MissingFolder } from './stores.ts'
 
-/** The deadlines for reaching a store, and for listing a repository in it. */
+/** The timeouts for reaching a backup location, and for listing a restic repository in it. */
 const FIND_MS = 10_000
 const LIST_MS = 60_000
 
@@ -22,7 +22,7 @@ const unavailable = (name: string, error: unknown): FoundBackups => ({
   silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
 })
 
-/** Lists a claim's backups in the stores of this server. */
+/** Lists a claim's backups in the backup locations that this server can access. */
 export async function backupsHere(
   server: BackupServer,
   { claim, isLocal }: Asks<'backups'>,
@@ -50,7 +50,9 @@ export async function backupsHere(
   return merged(await Promise.all(lists))
 }
 
-/** Lists a claim's backups on all servers, since each may have its own folder. Copies on the servers' disks come first. */
+/**
+ * Asks all servers for a claim's backups, as each may have its own backup directory. Copies on their disks come first.
+ */
 export async function findBackups(
   server: BackupServer,
   claim: string,

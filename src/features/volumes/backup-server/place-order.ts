@@ -1,4 +1,4 @@
-/** Plans a save, restore or move, and stores it as an order for the server that has the backups. */
+/** Plans a volume backup, restore or move, and stores it as a request (an "order") for the backup server to execute. */
 
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -22,7 +22,11 @@ import { changeRecord } from '../kubernetes/records.ts'
 import { type BackupServer, livingMachine, wakeServers } from './backup-server.ts'
 import { findBackups } from './find-backups.ts'
 
-/** @param isAutomatic no operator reads the warnings, so a doubtful choice of backup is refused */
+/**
+ * Plans a volume operation, and stores it for a server to execute.
+ * @param isAutomatic refuses an uncertain choice of backup instead of warning, because no
+ * operator would see the warning
+ */
 export async function placeOrder(
   server: BackupServer,
   request: VolumeRequest,
@@ -83,7 +87,8 @@ export async function placeOrder(
   }
   if (request.dryRun) return planned
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
-  // A server executes only orders that were announced to it. The call also fails early if its release is too old.
+  // Notify the executing server first, because it runs only requests that were announced to it. This call also fails
+  // early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === by))
     await server.call(peer, 'wake', null, signal)
   const order: Order = {
@@ -100,10 +105,10 @@ export async function placeOrder(
     acceptsSize: request.acceptsSize,
   }
   await changeRecord(server, volume, (record) => {
-    // An earlier attempt stored the order, but its response was lost.
+    // Do nothing if an earlier attempt already stored this request and only the response was lost.
     if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
     requireIdle(request, record.order, view)
-    // Another order may have moved the volume while this one was planned.
+    // Refuse if another operation finished while this one was being planned, because it may have moved the volume.
     const { outcome, order: replaced } = volume.record ?? {}
     if (
       record.outcome?.id !== outcome?.id &&
@@ -146,7 +151,10 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
   return { ...planned, id: record.order?.id ?? planned.id }
 }
 
-/** A restore replaces a save. It also replaces a swap on a dead machine, which would otherwise wait forever. */
+/**
+ * Throws if another operation is running on the volume. As an exception, a restore may replace a running backup, or an
+ * operation that would wait forever to swap directories on an unreachable machine.
+ */
 function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
   if (order === null) return
   if (kind === 'restore' && (order.kind === 'save' || (order.step === 'swap' && !isAlive(view, order.to))))
@@ -188,7 +196,7 @@ async function targetOf(
     throw new VolumeError(`${volume.claim} is on ${target} already`, 'see `muster volume list`')
   if (machineCalled(view, target) === null)
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
-  // Manually created volumes often have the same path on each machine.
+  // Check that the path is unused on the target, because manually created volumes often share a path across machines.
   const there = all.find(
     (other) =>
       other !== volume && other.path === volume.path && (other.record?.order?.to ?? other.machine) === target,
@@ -214,7 +222,7 @@ async function backupFor(
   const { cluster, now } = server.view()
   const choose = ({ backups }: FoundBackups, live = request.live) =>
     chooseSnapshot(backups, { at: request.at, live }, record?.cluster ?? cluster, now)
-  // If a server has exactly the requested backup, the restore does not wait for the bucket.
+  // If a server's disk has exactly the requested backup, use it without waiting for the S3 bucket to be listed.
   const local = request.at === null ? null : await findBackups(server, claim, signal, true)
   const found =
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)

@@ -8,12 +8,15 @@ import type { Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { execa } from 'execa'
 
-/** The windows of two concurrent backups fit into the UDP buffer. */
+/** The TCP receive buffer size. It is small enough that two concurrent backups fit into wireguard-go's UDP buffer. */
 const BUFFER_BYTES = 24 * 1024
 /** Node cannot set SO_RCVBUF on a TCP socket. Perl can, and is an essential package of Debian. */
 const SET_BUFFER = `open my $s, "+<&=3" or die; setsockopt $s, SOL_SOCKET, SO_RCVBUF, ${BUFFER_BYTES} or die`
 
-/** Limits the window of a listening server's connections if `host` is an address of wireguard-go and Perl exists. */
+/**
+ * Limits a server's TCP receive window. Does nothing unless `host` is on a wireguard-go interface
+ * and Perl is installed.
+ */
 export async function limitReceiveWindow(server: Server, host: string): Promise<void> {
   const isUserspace = Object.entries(networkInterfaces()).some(
     ([name, all]) =>

@@ -59,7 +59,7 @@ export async function makingRoom<T>(
   job: () => Promise<T>,
 ): Promise<T> {
   try {
-    // Check first, so that the app is not paused for a backup that cannot start.
+    // Check the free space first, so that the app is not paused for a backup that cannot start.
     await server.tools.requireRoom(repository.address, 0, 'backup')
     return await job()
   } catch (error) {
@@ -99,7 +99,7 @@ export async function maintain(
   if (!isCheckDue(server, copy) && !(isDamaged && work.isUrgent)) return copy
   work.report(`reading it back from ${store.place()}`)
   try {
-    // Another random sample could miss the known damage, so read everything.
+    // If the repository is known to be damaged, read all its data, because a random sample could miss the damage.
     await server.tools.readBack(repository, isDamaged ? 100 : READ_BACK_PERCENT, work)
   } catch (error) {
     work.signal.throwIfAborted()

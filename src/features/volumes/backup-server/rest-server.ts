@@ -27,10 +27,13 @@ export interface Terms {
 
 const PATH = /^\/(?:config|(data|index|keys|locks|snapshots)\/([0-9a-f]{64})?)$/
 const LIST_TYPE = 'application/vnd.x.restic.rest.v2'
-/** restic opens five connections. */
+/** The connection limit of the REST server, which is well above the five connections that restic opens. */
 const CONNECTIONS_MAX = 32
 
-/** Serves the repository while `job` runs. Returns the job's result and its snapshot, which is stored only on success. */
+/**
+ * Serves the repository while `job` runs. Returns the job's result and any uploaded restic snapshot. The snapshot is
+ * added to the repository only if the job succeeds.
+ */
 export async function lend<T>(
   repository: Repository,
   terms: Terms,
@@ -38,7 +41,7 @@ export async function lend<T>(
 ): Promise<{ given: T; snapshot: string | null }> {
   const loan = new Loan(repository.address, terms)
   const failed = new AbortController()
-  // An upload may take long on a slow connection.
+  // Disable the request timeout, because an upload may take a long time on a slow connection.
   const server = createServer({ requestTimeout: 0 }, (request, response) => {
     loan.answer(request, response).then(
       (status) => status === null || response.writeHead(status).end(),
@@ -98,7 +101,7 @@ class Loan {
       return type !== undefined && id === undefined
         ? await this.#list(type, response)
         : await this.#send(this.#pathOf(type ?? 'config', id ?? ''), request, response)
-    // The server runs one job per repository, so locks are not stored, and a crashed run leaves no stale lock.
+    // Accept restic's lock files without storing them. They are not needed, because a repository has one job at a time.
     if (type === 'locks') return 200
     if (
       method !== 'POST' ||

@@ -39,7 +39,7 @@ export async function runJob(
   }
 }
 
-/** Moves outdated copies aside, so that no app starts on one after the datastore is restored to an earlier time. */
+/** Renames a volume's stale directories on its former machines, so that no app uses them after a datastore restore. */
 async function retire(server: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
   const { claim, path, record } = volume
   const { volumes } = await readInventory(server.api)
@@ -55,7 +55,9 @@ async function retire(server: BackupServer, volume: LocalVolume, signal: AbortSi
   }
 }
 
-/** Restores a volume that came with another cluster's datastore, unless its machine has joined and still has the data. */
+/**
+ * Restores a volume during disaster recovery, unless its original machine has joined this cluster with the data intact.
+ */
 async function recover(server: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
   const { claim, machine, path } = volume
   const view = server.view()

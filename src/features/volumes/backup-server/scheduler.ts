@@ -31,7 +31,10 @@ export class Scheduler {
   readonly #options: SchedulerOptions
   /** The running jobs by claim. A repository has one job at a time. */
   readonly #running = new Map<string, { job: Job; volume: LocalVolume; ending: AbortController }>()
-  /** The monotonic time at which each current lease renewal was first seen. */
+  /**
+   * When each job's latest lease renewal was first seen, by this server's monotonic clock. Used to
+   * detect expired leases.
+   */
   #renewals = new Map<string, number>()
   readonly #jobEndedAt = new Map<string, number>()
   #announcedAt = Number.NEGATIVE_INFINITY
@@ -40,7 +43,7 @@ export class Scheduler {
     this.#options = options
   }
 
-  /** Handles a server's announcement that it is placing an order. */
+  /** Records that a server has announced a new backup, restore or move for this server to execute. */
   expectOrder(): void {
     this.#announcedAt = this.#options.clock.monotonic()
     this.#options.wake()
@@ -55,7 +58,7 @@ export class Scheduler {
   /** Starts the jobs that are due, and returns the time until the next pass. */
   async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
     const { volumes, gone } = await readInventory(server.api)
-    // A job may have ended meanwhile, which makes the inventory outdated.
+    // Start over if the loop was woken during the read, because a job may have ended and made the volume list stale.
     if (woken.aborted) return 0
     const view = server.view()
     this.volumes = volumes
@@ -76,7 +79,7 @@ export class Scheduler {
       if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
     }
     if (orders > 0 || volumes.some((volume) => awaitsRecovery(volume, view))) return BUSY_MS
-    // Reading the key also stores a copy of it on this server.
+    // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
     if (view.isLeader) for (const name of gone) await dropRecord(server.api, name)
     return IDLE_MS

@@ -1,6 +1,7 @@
 /**
- * Where a server keeps backups of volumes: on its disk, in the folder and in the bucket. Each has one repository for
- * each claim, at `volumes/ID/NAMESPACE/NAME`. ID is that of the cluster's key, so clusters can share a bucket.
+ * Defines where a server stores volume backups: on its disk, in the backup directory and in the S3 bucket. Each
+ * location has one restic repository per claim, at `volumes/ID/NAMESPACE/NAME`. ID is derived from the cluster's backup
+ * key, so that several clusters can share a bucket.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -21,7 +22,10 @@ export interface Store {
   place(): string
   /** Lists the repositories as `NAMESPACE/NAME`. */
   claims(key: string): Promise<string[]>
-  /** Null if the claim has no repository here. @throws if the store cannot be reached */
+  /**
+   * Returns the claim's restic repository, or null if there is none.
+   * @throws if this backup location is unreachable
+   */
   find(key: string, claim: string): Promise<Repository | null>
   /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
   findOrCreate(key: string, claim: string, pace: Pace, like?: Repository): Promise<Repository>
@@ -36,7 +40,10 @@ const sha256 = (text: string): string => createHash('sha256').update(text).diges
 const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${key}`)
 const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
 
-/** @param root is never created, because with a missing mount that would fill the wrong disk */
+/**
+ * Stores backups in a directory.
+ * @param root must exist, because creating a missing mount point would fill the wrong disk
+ */
 export function directoryStore(kind: 'server' | 'folder', root: string, place: () => string): Store {
   const at = (key: string, claim: string): Repository => ({
     address: join(root, pathOf(key, claim)),
@@ -71,7 +78,8 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
       if ((await find(key, claim)) !== null) return repository
       await requireRestic(pace)
       await requireRoom(root, 0, 'restore')
-      // restic cannot use or re-create a half-initialised repository, so create it under a name that no claim can have.
+      // Create the repository under a temporary name, because restic can neither use nor re-create a
+      // half-initialised one.
       const part = `${repository.address}_`
       await removeTree(part)
       await makeDirectoryDurably(part)
@@ -101,7 +109,7 @@ export function bucketStore(options: S3Options): Store {
         AWS_ACCESS_KEY_ID: id,
         AWS_SECRET_ACCESS_KEY: secret,
         AWS_SESSION_TOKEN: sessionToken ?? undefined,
-        // Go reads /etc/ssl/certs as well, while --cacert would replace the usual authorities.
+        // SSL_CERT_FILE adds this CA to those in /etc/ssl/certs, whereas restic's --cacert would replace them.
         SSL_CERT_FILE: origin.caFile ?? undefined,
       },
     }
@@ -115,7 +123,7 @@ export function bucketStore(options: S3Options): Store {
     async findOrCreate(key, claim, pace, like) {
       const { repository, isThere } = await look(key, claim)
       if (isThere) return repository
-      // An interrupted `restic init` leaves a key without a config, which makes every later attempt fail.
+      // Clean up after an interrupted `restic init`, whose leftover key file would make every later attempt fail.
       const path = pathOf(key, claim)
       const contents = await Promise.all(
         ['index', 'snapshots'].map((part) => destination.locate(`${path}/${part}/`)),

@@ -94,7 +94,7 @@ async function download(lines: AsyncGenerator<FileLine, void>, output: string, s
   }
 }
 
-/** The archive is an app's data, so its owners and setuid bits are not applied. */
+/** Extracts a tar archive without its file owners and setuid bits, because an app's data is untrusted. */
 async function extract(archive: string, depth: number): Promise<string> {
   const cwd = `${archive}.d`
   await mkdir(cwd, { mode: 0o700 })

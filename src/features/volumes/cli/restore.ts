@@ -78,7 +78,7 @@ async function transfer(
   const lines = planLines(claim, planned, io.now())
   if (isAsked) {
     await confirm(lines.join('\n'), io)
-    // Pin the confirmed backup, because a newer backup may have been made during the prompt.
+    // Request exactly the backup that the user confirmed, because a newer one may have been made during the prompt.
     planned = accepted(
       await client
         .routes(VOLUME_ROUTES)

@@ -32,7 +32,10 @@ export function parseClaim(word: string): string {
 
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:UTC|(Z|[+-]\d\d:?\d\d))?$/
 
-/** Parses an age or a time, which is local by default. A day or minute means its end, to include its backups. */
+/**
+ * Parses an age or a time, by default in the local time zone. A date or minute stands for its last instant, so that
+ * backups made during that day or minute are included.
+ */
 export function parseTime(text: string, now: Date): number {
   const ago = durationMs(text.replace(/ ago$/, ''))
   if (ago !== null) return now.getTime() - ago

@@ -15,15 +15,15 @@ export type Job = 'back up' | 'copy' | 'retire' | 'recover' | 'carry out' | 'fin
 
 /** Durations that this server has measured on its own monotonic clock. */
 export interface Elapsed {
-  /** The time for which the volume's order has not changed. */
+  /** The time since the lease on the volume's running operation was last renewed. */
   readonly sinceRenewal: number
-  /** The time since a server last announced a new order. */
+  /** The time since a server last announced a new backup, restore or move to this server. */
   readonly sinceAnnouncement: number
   /** The time since this server's last job for the volume ended. */
   readonly sinceJob: number
 }
 
-/** An order's owner renews its lease every few seconds. Other servers take over after this long without a renewal. */
+/** Another server takes over a volume operation if its lease, normally renewed every few seconds, gets this old. */
 const LEASE_MS = 120_000
 const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
@@ -35,7 +35,7 @@ const RECOVERY_RETRY_MS = 15_000
 export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed): Job | null {
   const { record, machine, policy } = volume
   if (record?.order) return jobOfOrder(record.order, view, elapsed)
-  // A timestamp from a clock that ran ahead must not postpone a job.
+  // Use the absolute difference, so that a future timestamp from a wrong clock cannot postpone the job indefinitely.
   const restedMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
   if (awaitsRecovery(volume, view)) return view.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
   const isResponsible = backupServerOf(volume, view)?.id === view.self
@@ -57,13 +57,14 @@ function jobOfOrder(order: Order, view: ClusterView, elapsed: Elapsed): Job | nu
     elapsed.sinceRenewal < LEASE_MS && view.machines.some(({ id, alive }) => id === by && alive)
   if (by !== view.self && isLeased) return null
   if (step === 'swap' || step === 'bind') return 'finish'
-  // An order that nobody announced may have come back with a datastore backup, and is no longer wanted.
+  // Execute only a recently announced request. An unannounced request may be an old one from a restored datastore.
   return step === 'ordered' && by === view.self && elapsed.sinceAnnouncement < LEASE_MS ? 'carry out' : 'undo'
 }
 
 /**
  * Chooses the server for a volume's next backup. It avoids, in this order, full servers, the volume's own machine and
- * tainted servers. It then keeps the current backup server, or takes the next name after the volume's machine.
+ * tainted servers. Among the rest it prefers the current backup server, and then the server whose name follows that of
+ * the volume's machine.
  */
 export function backupServerOf(
   { machine, record }: LocalVolume,
@@ -71,7 +72,8 @@ export function backupServerOf(
 ): Machine | null {
   const hasRoom = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // A full server eventually tries again, because a server of an older release may never take over.
+    // A server whose disk was full retries after a delay, because servers of an older release may
+    // never take over from it.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
   const preferences: ((server: Machine) => boolean)[] = [

@@ -25,11 +25,11 @@ const listedSchema = z.object({
   /** False if an annotation or the cluster setting disables scheduled backups. */
   isScheduled: z.boolean(),
   backup: recordSchema.shape.backup,
-  /** The server, folder and bucket that have the newest backup. */
+  /** The names of the locations that have the newest backup: the backup server, backup directory and S3 bucket. */
   places: z.array(z.string()),
   /** The server that has the newest backup, or null if no machine other than the volume's own has it. */
   otherServer: z.string().nullish(),
-  /** The newest sound backup in a folder or bucket that also has the volume's app, or null. */
+  /** The newest usable off-site backup whose location also has a datastore backup of the volume's app, or null. */
   offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
@@ -45,7 +45,7 @@ export type Listing = Inferred<typeof listingSchema>
 
 export const backupsSchema = z.object({
   backups: z.array(foundSchema),
-  /** The stores that could not be listed in full. `isMissing` marks a folder that does not exist. */
+  /** The backup locations that could not be listed in full. `isMissing` marks a directory that does not exist. */
   silent: z.array(namedWhySchema.extend({ isMissing: z.boolean().optional() })),
 })
 export type FoundBackups = Inferred<typeof backupsSchema>
@@ -57,18 +57,18 @@ export const requestSchema = z.strictObject({
   at: z.number().nullable().default(null),
   live: z.boolean().default(false),
   acceptsSize: z.boolean().optional(),
-  /** Returns the plan without placing an order. */
+  /** If true, the response describes the operation, but nothing is started. */
   dryRun: z.boolean().default(false),
 })
 export type VolumeRequest = Inferred<typeof requestSchema>
 
 export const plannedSchema = z.object({
-  /** The ID of the order, by which the CLI follows its progress. */
+  /** The ID of the operation, by which the CLI follows its progress. */
   id: z.string(),
   from: z.string(),
   to: z.string(),
   backup: foundSchema.nullable(),
-  /** The pods that the order will stop. */
+  /** The pods that the operation will stop. */
   pods: z.array(z.string()),
   warnings: z.array(z.string()),
 })

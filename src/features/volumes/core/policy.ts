@@ -24,13 +24,13 @@ export const methodSchema = z.discriminatedUnion('kind', [
     printedBytes: z.number().optional(),
   }),
   z.object({ kind: z.literal('live') }),
-  /** For a move: no pod runs, so the volume is read where it is. */
+  /** The method for a move. The app is stopped, so the volume is read directly, without a temporary copy. */
   z.object({ kind: z.literal('stopped') }),
 ])
 export type Method = Inferred<typeof methodSchema>
 
 export interface Policy {
-  /** Null if the volume is not to be saved. */
+  /** The backup method, or null if backups are disabled for the volume. */
   readonly method: Method | null
   /** Describes an invalid annotation. The default applies instead, so that a typo does not stop backups. */
   readonly mistake: string | null

@@ -32,7 +32,9 @@ const UNSCHEDULED: HostProblem = {
   hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
 }
 
-/** A time in the future also counts, so that a wrong clock cannot hide missing backups. */
+/**
+ * Whether a backup is overdue. One dated in the future counts too, so that a wrong clock cannot hide missed backups.
+ */
 const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
   Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + GRACE_MS
 

@@ -8,7 +8,7 @@ import {
   type VolumeRecord,
 } from './record.ts'
 
-/** Returns the time of the newest sound backup in each external store. */
+/** Returns the time of the newest usable backup in each off-site location. */
 export function copiedTimes(record: VolumeRecord): Record<string, number> {
   const { backup, copiedAt, copies } = record
   const times = { ...copiedAt }
@@ -25,7 +25,7 @@ export function otherServerOf(volume: LocalVolume, view: ClusterView): string | 
   return machineCalled(view, copy.place)?.isServer ? copy.place : null
 }
 
-/** Returns the newest sound backup that would come back with its app after the loss of all machines. */
+/** Returns the newest off-site backup that can be restored together with its app after the loss of all machines. */
 export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
   if (volume.record === null || awaitsRecovery(volume, view)) return null
   const copies = Object.entries(copiedTimes(volume.record)).map(([place, at]) => ({ place, at }))

@@ -29,10 +29,12 @@ const orderSchema = z.object({
   cluster: z.string(),
   to: z.string(),
   snapshot: foundSchema.nullable(),
-  /** The original PersistentVolume. It is deleted from `stop` until `bind`, so that no pod can start. */
+  /**
+   * A copy of the PersistentVolume. The real object is deleted while the data is replaced, so that no pod can start.
+   */
   object: wholeObjectSchema,
   progress: z.string(),
-  /** For a save: the operator confirms that the volume has shrunk on purpose. */
+  /** For a manual backup: true if the operator has confirmed that the volume shrank on purpose. */
   acceptsSize: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
 })
@@ -42,17 +44,20 @@ export const savedSchema = z.object({
   kind: copyKindSchema,
   bytes: z.number().min(0),
   diskBytes: z.number().min(0).optional(),
-  /** The machine's restic would restore sparse files at their full size, for which the disk has no space. */
+  /**
+   * True if the machine's restic version would restore sparse files at their full size, and they
+   * would not fit the disk.
+   */
   isTooSparse: z.boolean().optional(),
   pausedMs: z.number().min(0),
-  /** Why no consistent copy could be made, if the kind is `unfit`. */
+  /** Why no consistent copy could be made, if the backup fell back to copying the volume while the app was writing. */
   misfit: z.string().max(2_048).nullable(),
 })
 export type Saved = Inferred<typeof savedSchema>
 
 const copySchema = z.object({
   place: z.string(),
-  /** The error that kept the newest backup from reaching this place. */
+  /** The error that kept the newest backup from reaching this backup location. */
   fault: reasonSchema.nullable(),
   /** When the repository was last checked. `damage` is what the check found. */
   checkedAt: z.number().nullable(),
@@ -62,7 +67,7 @@ export type Copy = Inferred<typeof copySchema>
 
 export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean() })
 
-/** Times are in milliseconds since 1970. */
+/** The backup state that is stored for each volume. Times are in milliseconds since 1970. */
 export const recordSchema = z.object({
   volume: z.string(),
   claim: claimSchema,
@@ -78,19 +83,19 @@ export const recordSchema = z.object({
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
-  /** The last serial that was given to a snapshot, and the baseline for the next one (see snapshots.ts). */
+  /** The sequence number of the last backup. `baseline` is the size against which the next is checked for shrinkage. */
   serial: z.number().optional(),
   baseline: z.number().optional(),
-  /** The state of the newest backup in each store. The backup server comes first. */
+  /** The state of the newest backup in each backup location. The backup server comes first. */
   copies: z.array(copySchema).default([]),
-  /** The time of the last sound backup that reached the folder and the bucket, by place. */
+  /** The time of the last usable backup that reached each off-site location, by location name. */
   copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
   /** A new value aborts the scheduled backup that is running. */
   cancellation: z.string().optional(),
-  /** The result of the last order. */
+  /** The result of the last requested backup, restore or move. */
   outcome: outcomeSchema.nullable().default(null),
 })
 export type VolumeRecord = Inferred<typeof recordSchema>
@@ -117,7 +122,7 @@ export interface Machine {
   readonly alive: boolean
   /** Kubernetes is running on the machine. */
   readonly isReady: boolean
-  /** A taint keeps apps off this server, which may be a witness with a small disk. */
+  /** True if a taint keeps apps off this server. Such a server may exist only for quorum, and have a small disk. */
   readonly isTainted?: boolean
 }
 
@@ -127,12 +132,15 @@ export interface ClusterView {
   readonly self: string
   readonly isLeader: boolean
   readonly machines: readonly Machine[]
-  /** The setting `volume_backups`. 0 means never, and null that the cluster is older than the setting. */
+  /**
+   * The backup interval from `volume_backups`. 0 disables backups, and null means that the cluster
+   * predates the setting.
+   */
   readonly everyMs: number | null
   readonly now: number
-  /** The names of this server's folder and bucket. */
+  /** The names of this server's off-site destinations: its backup directory and its S3 bucket. */
   readonly external: readonly string[]
-  /** Returns the places with a datastore backup that contains the volume's app, or null if that is not tracked. */
+  /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
   placesWithApp(volume: LocalVolume): readonly string[] | null
 }
 
@@ -144,7 +152,7 @@ export const isAlive = (view: ClusterView, name: string): boolean => machineCall
 export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView): boolean =>
   record !== null && record.cluster !== cluster
 
-/** Returns the places that have the newest backup. */
+/** Returns the backup locations that have the newest backup. */
 export const placesOf = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
 

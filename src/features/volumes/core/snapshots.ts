@@ -2,7 +2,10 @@
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 
-/** `unfit` is a live copy made as a fallback, because the pause was too short or the mirror had no disk space. */
+/**
+ * How a backup was taken. `unfit` is a possibly inconsistent copy of a running app's files. It is the fallback if a
+ * consistent copy would pause the app for too long, or would not fit on the disk.
+ */
 export const copyKindSchema = z.enum(['consistent', 'dump', 'live', 'unfit'])
 export type CopyKind = z.infer<typeof copyKindSchema>
 
@@ -20,9 +23,11 @@ export const snapshotSchema = z.object({
   /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),
   cluster: z.string().max(128),
-  /** A logical clock that orders the claim's backups: at least `at`, and above all earlier serials. Absent in 0.3.0. */
+  /** A sequence number that orders a claim's backups even if clocks are wrong. It is at least `at`. Absent in 0.3.0. */
   serial: z.coerce.number<number>().optional(),
-  /** The size of the last sound backup before this one, or 0 if any size is accepted. Absent in 0.3.0. */
+  /**
+   * The size of the previous usable backup, for detecting a volume that shrank. 0 accepts any size. Absent in 0.3.0.
+   */
   baseline: z.coerce.number<number>().optional(),
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
@@ -31,7 +36,7 @@ export const foundSchema = snapshotSchema.extend({
   /** The ID of a server that can read the snapshot. */
   server: z.string().max(128),
   store: z.enum(['server', 'folder', 'bucket']),
-  /** The store's display name: a server name, a path or a URL. */
+  /** The backup location's display name: a server name, a path or a URL. */
   place: z.string().max(4_096),
 })
 export type Found = Inferred<typeof foundSchema>
@@ -39,7 +44,7 @@ export type Found = Inferred<typeof foundSchema>
 export interface SnapshotQuery {
   /** Ignores backups after this time. Null means no limit. */
   readonly at: number | null
-  /** Also accepts `unfit` copies. */
+  /** Whether to accept a possibly inconsistent backup (kind `unfit`). */
   readonly live: boolean
 }
 
@@ -48,7 +53,7 @@ const EMPTY_BYTES = 4_096
 /** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
 const SKEW_MS = 5 * 60_000
 
-/** Whether a volume has become empty, or has lost 90 % of at least 1 MB. */
+/** Whether a volume has become empty, or has shrunk by more than 90 % from a size of at least 1 MB. */
 export const hasShrunk = ({ bytes, baseline = 0 }: Pick<Snapshot, 'bytes' | 'baseline'>): boolean =>
   bytes <= EMPTY_BYTES ? baseline > EMPTY_BYTES : baseline >= 1e6 && bytes < baseline / 10
 
@@ -62,7 +67,8 @@ export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): rea
 
 /**
  * Chooses the backup to restore (rule 19). Of several copies of that backup, it returns the first.
- * @param cluster has priority, because a cluster in a recovery drill writes to the same bucket
+ * @param cluster the cluster whose backups are preferred, because a test cluster in a recovery
+ * drill writes to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
@@ -83,7 +89,9 @@ export function chooseSnapshot<T extends Snapshot>(
   return preferences.reduce((rest, test) => preferring(rest, test), candidates)[0] ?? null
 }
 
-/** Names the backups that an operator may want instead of the default. `doubts` also stop an automatic restore. */
+/**
+ * Describes backups that an operator may prefer to the chosen one. Any entry in `doubts` blocks an automatic restore.
+ */
 export function alternativesTo(
   chosen: Snapshot,
   found: readonly Snapshot[],
@@ -136,9 +144,10 @@ const PERIODS = [
 ] as const
 
 /**
- * Returns the backups to prune (rule 20). Each series has its own retention, so that unfit or shrunk backups, or those of
- * a recreated claim, displace no others. A whole series expires once there are sound backups from eight later weeks:
- * counting weeks, not subtracting dates, makes one wrong date harmless.
+ * Returns the backups to prune (rule 20). Inconsistent backups, backups of a shrunk volume and backups of a recreated
+ * claim each form a series with its own retention, so that they displace no good backups. A whole series expires once
+ * good backups exist from eight different later weeks. Because weeks are counted, one wrong date cannot expire a
+ * series.
  */
 export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
   const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)

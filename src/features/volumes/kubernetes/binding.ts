@@ -23,7 +23,9 @@ const objectSchema = z.object({
 const pathOf = (object: unknown): string =>
   `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
-/** Throws if this server no longer owns the order. Called between a read and a conditional write, it fences that write. */
+/**
+ * Throws if another server has taken over the operation. Call it between a read and a conditional write, as a fence.
+ */
 type Confirm = () => Promise<void>
 
 export async function withdrawVolume(api: Requests, object: unknown, confirm: Confirm): Promise<void> {
@@ -49,7 +51,9 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
   throw new Error('Kubernetes does not delete the PersistentVolume')
 }
 
-/** Re-creates `object`, which was on the machine `from`, on `to`. It is idempotent, and repairs an interrupted deletion. */
+/**
+ * Re-creates the PersistentVolume of machine `from` on machine `to`. It is idempotent, even after a partial deletion.
+ */
 export async function bindVolume(
   api: Requests,
   object: unknown,
@@ -68,7 +72,7 @@ export async function bindVolume(
       !present.metadata.deletionTimestamp &&
       present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
     if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
-      // Changing the resource version makes any delayed write by the order's former owner fail.
+      // Change the resourceVersion, so that a delayed write from a server that previously ran this operation fails.
       const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
       return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
     }

@@ -10,7 +10,7 @@ import { VolumeError } from '../errors.ts'
 
 export interface Container {
   readonly namespace: string
-  /** Of the pod. */
+  /** The name of the pod. */
   readonly name: string
   readonly container: string
 }
@@ -22,7 +22,7 @@ const STDOUT_CHANNEL = 1
 /** Runs $0 with pipefail, so that `pg_dump | gzip` fails if pg_dump does. The sh of Debian 12 lacks that option. */
 const WITH_PIPEFAIL =
   'for s in sh bash; do $s -o pipefail -c : && exec $s -o pipefail -c "$0"; done; exec sh -c "$0"'
-/** Kubernetes sends 32 KiB at a time. */
+/** The size limit for a WebSocket message, which is well above the 32 KiB that Kubernetes sends at a time. */
 const MESSAGE_BYTES_MAX = 1024 ** 2
 const statusSchema = z.object({ status: z.string(), message: z.string().default('') })
 
@@ -60,7 +60,7 @@ export async function execInContainer(
     }
     throw failed('the connection closed before the command finished')
   } finally {
-    // Terminating during the handshake emits another error.
+    // Ignore the extra error that a WebSocket emits if it is terminated during its handshake.
     socket.on('error', () => undefined).terminate()
   }
 }

@@ -1,4 +1,4 @@
-/** Reads which volumes there are, and which of them muster can save. */
+/** Lists the cluster's PersistentVolumes, and determines which of them muster can back up. */
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
 import { listObjects, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
@@ -12,7 +12,7 @@ import { readRecords } from './records.ts'
 export interface Inventory {
   readonly volumes: readonly LocalVolume[]
   readonly unsaved: readonly NamedWhy[]
-  /** The names of volumes that are gone, and still have a record. */
+  /** The names of deleted PersistentVolumes for which muster still stores a backup record. */
   readonly gone: readonly string[]
 }
 
@@ -28,7 +28,8 @@ const detailsSchema = z.object({
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
-  // Until an order ends, its copy of the PersistentVolume replaces the live object.
+  // While an operation runs, use its saved copy of the PersistentVolume, because a restore or move
+  // deletes the real one.
   const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
     [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),
@@ -71,7 +72,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
 function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
   if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
   if (spec.volumeMode === 'Block') return 'it is a block device'
-  // A manually created hostPath volume may be any system directory, such as /var/log.
+  // Do not back up a manually created hostPath volume, because it may be any system directory, such as /var/log.
   return spec.hostPath !== undefined && !('pv.kubernetes.io/provisioned-by' in metadata.annotations)
     ? 'it is a hostPath'
     : null

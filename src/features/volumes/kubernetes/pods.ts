@@ -35,7 +35,10 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
   return found.filter((pod) => pod !== null)
 }
 
-/** Deletes the claim's pods, and returns how many still existed. A disruption budget could block an eviction. */
+/**
+ * Deletes the claim's pods, and returns how many existed. It does not evict them, as a disruption
+ * budget could block that.
+ */
 export async function stopPods(
   api: Requests,
   claim: string,

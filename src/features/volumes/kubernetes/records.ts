@@ -1,4 +1,4 @@
-/** Stores each volume's record in a ConfigMap, and the cluster's key in a Secret, both in kube-system. */
+/** Stores each volume's backup state in a ConfigMap, and the backup encryption key in a Secret, both in kube-system. */
 
 import { createHash, randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
@@ -47,7 +47,7 @@ export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
   return stored.flatMap(({ record }) => record ?? [])
 }
 
-/** Such errors are retried: jobs keep etcd's disk busy, and one slow response must not undo an hour's work. */
+/** Whether an API error is worth retrying. Backups slow down etcd's disk, and one timeout must not fail a long job. */
 const isBusy = (error: unknown): boolean =>
   error instanceof KubernetesApiError && (error.status ?? 500) >= 429
 
@@ -88,7 +88,7 @@ export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
     return change(record)
   })
 
-/** Deletes a volume's record if its PersistentVolume is gone and no order is in progress. */
+/** Deletes a volume's record if its PersistentVolume is gone and no operation is in progress. */
 export async function dropRecord(api: Requests, volume: string): Promise<void> {
   const stored = await readObject(api, recordPath(volume), storedSchema)
   if (stored === null || stored.record?.order) return
@@ -104,8 +104,8 @@ export async function dropRecord(api: Requests, volume: string): Promise<void> {
 const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
 
 /**
- * Returns the cluster's key, and creates it on first use.
- * @param file keeps a copy, because a restored datastore may be older than the key
+ * Returns the cluster's encryption key for volume backups, and creates it on first use.
+ * @param file stores a copy of the key, because a restored datastore may predate the key
  */
 export async function clusterKey(api: Requests, file: string): Promise<string> {
   const kept = await readFile(file, 'utf8').catch(() => null)

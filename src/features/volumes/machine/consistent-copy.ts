@@ -9,7 +9,7 @@ import { mappedInodes, writersOf } from './writers.ts'
 
 export interface CopyOptions extends Pace {
   readonly volume: string
-  /** The directory that holds the mirror. */
+  /** The directory that holds the mirror, which is the local copy of the volume that restic reads. */
   readonly directory: string
   readonly pauseMs: number
   readonly cgroups: string
@@ -17,14 +17,20 @@ export interface CopyOptions extends Pace {
   readonly clock: Clock
 }
 
-/** An attempt can fail by coinciding with a database checkpoint or the start of a pod. */
+/**
+ * How often a consistent copy is attempted. An attempt can fail if a database checkpoint or pod
+ * start coincides with it.
+ */
 const ATTEMPTS = 2
 /** The delay between two attempts, in which the app works off the requests that queued during the pause. */
 const BETWEEN_MS = 5_000
-/** If the copy before the pause takes longer than this, it is repeated to leave fewer changes for the pause. */
+/** If the initial copy takes longer than this, it is repeated, so that less remains to copy while the app is paused. */
 const AHEAD_MS = 5_000
 
-/** @throws InconsistentCopy or NoRoom */
+/**
+ * Makes a crash-consistent local copy of a volume.
+ * @throws InconsistentCopy or NoRoom
+ */
 export async function copyConsistently(options: CopyOptions): Promise<{ path: string; pausedMs: number }> {
   const mirror = new Mirror(options.volume, options.directory, options.clock)
   await mirror.open()

@@ -19,13 +19,17 @@ import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
-/** A newer ctime is not trusted, because timestamps are coarse and are set when a write begins. */
+/**
+ * A file that changed within this time is copied again, because ctime is coarse and a write may still be in progress.
+ */
 export const SETTLED_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
 /** A patched file gets an mtime this far in the future, so that `cp --update` skips it. */
 const AHEAD_MS = 86_400_000
 
-/** The mirror is never synced to disk, so stamps from an earlier boot are discarded. */
+/**
+ * The saved metadata of the copied files. It is discarded after a reboot, because the copies are never synced to disk.
+ */
 const stampsSchema = z.object({
   boot: z.string().refine((boot) => boot === bootId()),
   stamps: z.array(z.tuple([z.string(), z.string()])),
@@ -53,7 +57,8 @@ export class Mirror {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
     const text = await readFile(this.#stampsFile, 'utf8').catch(() => '')
     this.#trusted = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
-    // Invalidate the stored stamps, in case the daemon crashes during the update.
+    // Invalidate the saved file metadata first, so that a crash during the update cannot make stale
+    // copies look current.
     await writeFile(this.#stampsFile, 'null')
     const clone = `${this.#stampsFile}.clone`
     this.#bytesMax = await foreignMirrorLimit(this.#volume)
@@ -136,7 +141,7 @@ export class Mirror {
       this.path,
     ]
     await runTool('rsync', args, { ...pace, input }).catch((error: unknown) => {
-      // rsync is not installed. A leftover attribute is no reason to give up a consistent backup.
+      // Ignore that rsync is not installed, because a stale extended attribute is no reason to fail the backup.
       if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
     })
   }

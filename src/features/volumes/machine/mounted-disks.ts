@@ -5,7 +5,7 @@ import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mo
 import { VolumeError } from '../errors.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
-/** The share of a disk that the mirror of another disk's data may use. */
+/** The largest fraction of a disk that a volume's local copy may use if the volume's data is on a different disk. */
 const FOREIGN_MIRROR_SHARE = 0.1
 
 export const isWithin = (path: string, directory: string): boolean =>
@@ -35,13 +35,13 @@ export async function requireDisks(volume: string, file: string, fstab = '/etc/f
   await addPaths(file, mounted)
 }
 
-/** Renaming or deleting a directory would also move or erase the file systems that are mounted in it. */
+/** Throws if a file system is mounted at or below `path`, because renaming or deleting the path would affect it too. */
 export async function requireNoMounts(path: string, hint: string): Promise<void> {
   const [mount] = await mountsWithin(path)
   if (mount !== undefined) throw new VolumeError(`${mount.point} is a mount point`, hint)
 }
 
-/** Returns the size limit for the mirror of a volume that has data on another disk, or null for other volumes. */
+/** Returns the size limit for a volume's local copy if another disk is mounted in the volume, and otherwise null. */
 export async function foreignMirrorLimit(volume: string): Promise<number | null> {
   const outer = mountOf(await readMounts(), dirname(volume))
   if ((await mountsWithin(volume)).every(({ source }) => source === outer?.source)) return null

@@ -24,7 +24,7 @@ for file; do echo "$on" > "$file"; done
 timeout "$seconds" cat
 for file; do echo "$off" > "$file"; done`
 
-/** The share of the pause limit for which the guard waits. The rest is left for freezing and thawing. */
+/** The fraction of the maximum pause after which the pods are thawed. The rest allows for freezing and thawing. */
 const WAIT_SHARE = 0.95
 
 /**
@@ -72,11 +72,11 @@ export async function whilePaused(
   return Math.round(clock.monotonic() - began)
 }
 
-/** Thaws the cgroups that the file lists, in case the guard process was killed before it could. */
+/** Thaws the cgroups that the file lists, in case the helper process that froze them was killed. */
 export async function thawNoted(note: string): Promise<void> {
   for (const pod of await readPaths(note)) {
     const { control, off } = freezerOf(pod)
-    // The pod may be gone.
+    // Ignore errors, because the pod may have been deleted.
     await writeFile(join(pod, control), off, { flag: 'r+' }).catch(() => undefined)
   }
   await rm(note, { force: true })

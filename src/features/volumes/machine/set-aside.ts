@@ -21,12 +21,12 @@ export class SetAsideCopies {
     this.#file = file
   }
 
-  /** Adds the parent directories of these volumes to the search. */
+  /** Remembers the parent directories of these volumes, so that `scan` searches them for DIR.aside-TIME copies. */
   track(volumes: readonly string[]): Promise<void> {
     return this.#writes.run(() => addPaths(this.#file, volumes.map(dirname)))
   }
 
-  /** Sets a volume's directory aside, and returns its new path, or null if it does not exist. */
+  /** Renames a volume's directory to DIR.aside-TIME. Returns the new path, or null if the directory does not exist. */
   async add(volume: string, now: number): Promise<string | null> {
     if (!existsSync(volume)) return null
     await this.track([volume])
@@ -46,7 +46,7 @@ export class SetAsideCopies {
     return paths
   }
 
-  /** Reports the newest copies of the last scan. Each of these problems raises one event. */
+  /** Returns a status problem, and so raises an event, for each of the newest DIR.aside-TIME directories. */
   problems(): HostProblem[] {
     return this.#paths.slice(-PROBLEMS_MAX).map((path) => ({
       code: `volume.set-aside.${timeOf(path)}`,

@@ -41,7 +41,7 @@ export class Transfers {
   readonly #clock: Clock
   /** The functions that stop the rsync daemons, by the directory that they write to. */
   readonly #receivers = new Map<string, () => Promise<unknown>>()
-  /** The files that the last pass of each volume has copied. A stamp that cannot be trusted is empty. */
+  /** The files copied by each volume's last rsync pass. An empty `stamp` marks a file that must be copied again. */
   readonly #sent = new Map<string, { readonly order: string; readonly tree: Tree }>()
 
   constructor(cgroups: string, clock: Clock) {
@@ -73,7 +73,7 @@ export class Transfers {
         const child = spawn('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] })
         return new Promise((resolve) => child.on('close', resolve).on('error', () => undefined))
       })
-    // The sender reports any failure.
+    // Errors of the receiving rsync are ignored here, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
       runs.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
     })
@@ -100,7 +100,10 @@ export class Transfers {
     return null
   }
 
-  /** rsync compares size and mtime, which miss some writes. So it is also given the files that mirror.ts would distrust. */
+  /**
+   * Runs one rsync pass. rsync's size and mtime check misses some writes, so files whose ctime changed, and files that
+   * were memory-mapped or being written during the last pass, are sent explicitly.
+   */
   async send({ path, order, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
     const pace = { signal, isUrgent: true }
     const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
@@ -126,7 +129,7 @@ export class Transfers {
       if (entry.changedAt >= settledAt || mapped.has(entry.inode)) tree.set(file, { ...entry, stamp: '' })
       const old = before?.get(file)
       if (entry.type !== 'f' || entry.stamp === old?.stamp) continue
-      // Patching in place would also change the copy's hard links.
+      // Update a file in place only if it has no other hard links, because their content would change too.
       if (entry.inode === old?.inode && entry.links === 1 && old.links === 1) patched.push(file)
       else if (before !== undefined || isFinal) replaced.push(file)
     }

@@ -17,7 +17,7 @@ export interface Entry {
 }
 export type Tree = ReadonlyMap<string, Entry>
 
-/** A larger listing would take several seconds and hundreds of megabytes of memory. */
+/** The maximum number of files in a listing. More would take several seconds and hundreds of megabytes of memory. */
 const ENTRIES_MAX = 500_000
 /** Parsing yields to the event loop after this many entries, so that heartbeats are not delayed. */
 const ENTRIES_AT_ONCE = 10_000

@@ -34,7 +34,7 @@ import { ASIDE_SUFFIX, SetAsideCopies } from './set-aside.ts'
 import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
-/** A mirror that no backup has used for this long is deleted. */
+/** A volume's mirror (its local copy for backups) is deleted if no backup has used it for this long. */
 const UNUSED_MS = 2 * DAY_MS
 
 const beside = (path: string, ...parts: string[]): string =>
@@ -42,7 +42,10 @@ const beside = (path: string, ...parts: string[]): string =>
 
 export class VolumeMachine {
   readonly setAside: SetAsideCopies
-  /** The time of each volume's last `look` request, which a server sends just before it runs a dump command. */
+  /**
+   * When a server last inspected each volume. It does so just before a dump command, so a new dump
+   * must be newer than this.
+   */
   readonly #lookedAt = new Map<string, number>()
   readonly #directory: string
   readonly #cgroups: string
@@ -53,7 +56,10 @@ export class VolumeMachine {
   readonly #mirrorsFile: string
   /** One request queue per volume path. */
   readonly #queues = new Map<string, SerialQueue>()
-  /** Copies run one at a time: two volumes may share a pod, and the end of one pause would also end the other. */
+  /**
+   * Volumes are copied one at a time, because two volumes may share a pod, which the first copy to
+   * finish would unpause.
+   */
   readonly #copies = new SerialQueue()
 
   constructor(directory: string, cgroups: string, clock: Clock) {
@@ -98,7 +104,10 @@ export class VolumeMachine {
     }),
   }
 
-  /** Deletes a mirror if its volume is gone, if it is unused, or if its disk is nearly full. Also finds set-aside copies. */
+  /**
+   * Deletes the local backup copies (mirrors) that are unused, have no volume, or are on a nearly full disk. Also scans
+   * for old data directories left by restores and moves.
+   */
   async sweep(): Promise<void> {
     const mirrored = await readPaths(this.#mirrorsFile)
     for (const path of mirrored) {
@@ -115,14 +124,16 @@ export class VolumeMachine {
     await this.setAside.scan()
   }
 
-  /** Deletes a set-aside copy. It waits for a swap of the same volume, which may rename the copy back. */
+  /**
+   * Deletes a DIR.aside-TIME directory. It waits for a running directory swap of that volume, which may still need it.
+   */
   discard(path: string, signal: AbortSignal): Promise<void> {
     return this.#queueOf(path.replace(ASIDE_SUFFIX, '')).run(async () => {
       if (!(await this.setAside.scan()).includes(path))
         throw new VolumeError(`${path} is not a set-aside copy`, 'see `muster volume list --set-aside`')
       await this.#requireUnused(path)
       await requireNoMounts(path, 'unmount it first')
-      // removeTree would stop at a btrfs subvolume.
+      // Use plain `rm -rf`, because `removeTree` does not descend into btrfs subvolumes.
       await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
       await this.setAside.scan()
     })
@@ -221,7 +232,7 @@ export class VolumeMachine {
   async #swap({ path, order }: Asks<'swap'>): Promise<string | null> {
     const incoming = beside(path, 'incoming', order)
     const [restored] = await readdir(incoming)
-    // An empty directory means that this swap has already been done.
+    // If the staging directory is empty, an earlier call has already moved the restored data into place.
     if (restored === undefined) return null
     await this.#requireUnused(path)
     await markKnown(path)
@@ -275,7 +286,8 @@ async function fetchBeside(
     await withinRoom(part, 'restore', ended, (signal) =>
       restoreSnapshot(repository, snapshot, part, { signal, isUrgent: true }),
     )
-    // The snapshot is untrusted: a symlink in place of the volume would expose any host directory to the pod.
+    // Check the untrusted restored data, because a symlink in place of the volume would expose a host
+    // directory to the pod.
     const [top, ...more] = await readdir(part, { withFileTypes: true })
     if (!top?.isDirectory() || more.length > 0)
       throw new VolumeError(
