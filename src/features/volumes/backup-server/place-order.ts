@@ -127,7 +127,7 @@ export async function placeOrder(
   return planned
 }
 
-/** Revokes the lease of the volume's order, which any server then undoes. Without an order, aborts any scheduled backup. */
+/** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */
 async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
   const planned = {
     id: randomUUID(),

@@ -77,7 +77,7 @@ export async function changeRecord(
   }
 }
 
-/** A scheduled backup is also superseded by another backup that finishes first. */
+/** Returns a fencing token for a volume's record, which changes when another job supersedes the running job. */
 const fenceOf = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
