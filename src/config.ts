@@ -53,13 +53,18 @@ export { isKairos } from './config/reading/config-files.ts'
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token
-  /** Other tokens that earlier releases parsed from the same file. See {@link asBootstrapped}. */
+  /**
+   * The truncated network tokens that earlier releases misread from the same file, and may have formed a cluster with.
+   */
   readonly formerTokens: readonly Token[]
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
-  /** Errors that block forming a cluster (or joining, with a pinned token). They are thrown unless `mayBeMember`. */
+  /**
+   * Configuration errors that stop a new machine from forming a cluster, or from joining with a token pinned to one
+   * cluster. They are returned here if `mayBeMember` is set, and thrown otherwise.
+   */
   readonly newcomerErrors: readonly ConfigIssue[]
   /** The local manifests that this machine serves to the other machines. */
   readonly manifests: readonly LocalManifest[]
@@ -78,17 +83,20 @@ export interface ConfigInputs {
   readonly flags: HostFlags
   /** The root directory for the default configuration locations. Tests override it. */
   readonly root?: string
-  /** Return {@link NodeConfig.newcomerErrors} instead of throwing, because they must not stop an existing member. */
+  /**
+   * Set if this machine may already be a cluster member. Errors that concern only new machines are then returned in
+   * {@link NodeConfig.newcomerErrors} instead of thrown, so that the member still starts.
+   */
   readonly mayBeMember?: boolean
   /** The configuration is for other machines, so the files that it refers to may be missing on this machine. */
   readonly isForOthers?: boolean
-  /** When building a disk image: the manifests read from its root file system so far, by absolute path. */
+  /** When building a disk image: the manifests read from the image's root file system so far, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
 export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 'advice'> {
   readonly cluster: ClusterSettings
-  /** Null if the files have no token. */
+  /** The network token, or null if the configuration files contain none. */
   readonly token: Pick<NodeConfig, 'token' | 'formerTokens'> | null
 }
 
@@ -178,7 +186,8 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       withPasteHint(error, texts),
     ),
     manifests: localManifests,
-    // If a manifest is missing or invalid, the local manifest list cannot be compared with the cluster's list.
+    // Treat the manifest list as unset if a manifest is missing or invalid, because an incomplete list cannot be
+    // compared with the cluster's list.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),
@@ -190,7 +199,10 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
 const isManifestError = ({ key }: ConfigIssue): boolean =>
   key?.startsWith('muster.distribution.manifests') === true
 
-/** Switches to the token as an earlier release parsed it, if the cluster was formed with that token. */
+/**
+ * Earlier releases truncated some line-wrapped network tokens. If the cluster was formed with a truncated token,
+ * returns the configuration with that token, so that this machine stays in its cluster.
+ */
 export function asBootstrapped(config: NodeConfig, networkId: string | null): NodeConfig {
   const token = config.formerTokens.find((each) => deriveKeys(each).networkId === networkId)
   if (token === undefined) return config
@@ -203,7 +215,7 @@ function sortedByLocation(errors: readonly ConfigIssue[]): ConfigIssue[] {
   return errors.toSorted((a, b) => rank(a.file) - rank(b.file) || (a.line ?? 0) - (b.line ?? 0))
 }
 
-/** Adds a hint about copy-and-paste mistakes. The cause of a YAML syntax error may be on an adjacent line. */
+/** Adds a hint to an error if the text near the reported line has a copy-and-paste mistake. */
 function withPasteHint(error: ConfigIssue, texts: ReadonlyMap<string, string>): ConfigIssue {
   const { file, line, key, hint } = error
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')

@@ -139,5 +139,8 @@ function localKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb 
   }
 }
 
-/** Formats a duration in minutes if possible, because a month in seconds has too many digits for the parser. */
+/**
+ * Formats a duration in minutes if possible, because the configuration parser limits the number of digits and would
+ * reject a month written in seconds.
+ */
 const minutesText = (ms: number): string => (ms % 60_000 === 0 ? `${ms / 60_000}m` : durationText(ms))

@@ -1,5 +1,6 @@
 /**
- * Starts the daemon's components in dependency order. They report facts to the core, which makes all decisions.
+ * Starts the daemon's components in dependency order. They report what they observe to the core state machine, which
+ * makes all decisions.
  *
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
@@ -52,7 +53,8 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const mesh = startMeshParts(base)
     const checks = await runFirstChecks(base)
     const files = await startFileParts(base)
-    // Do not await until the features have started, so that no component acts before the features can veto it.
+    // Do not add an `await` between here and the start of the features. Otherwise a component could take an action,
+    // such as a reboot, before the features are running and can veto that action.
     const distribution = startDatastore(base, files)
     const serving = startServingPart(base, distribution)
     const system = startSystemParts(base, files, distribution, serving)
@@ -70,7 +72,7 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     try {
       // A node with damaged state stays off the network, and only reports the damage.
       if (base.damaged === null) await openNetwork(base, mesh, core)
-      // Cleanup runs in reverse order, so the shared address is handed over while the network is still open.
+      // Cleanup runs in reverse order, so the virtual IP is handed to another server while the network is still open.
       opened.defer(() => mesh.sharedAddress.handOver(() => core.driver.handle({ kind: 'address.leave' })))
     } catch (error) {
       await api.close()

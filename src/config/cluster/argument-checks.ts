@@ -1,4 +1,7 @@
-/** Validates k3s and k0s arguments and variables early. The driver would reject them only after bootstrap. */
+/**
+ * Validates the arguments and environment variables for k3s and k0s when the configuration is read. Otherwise a mistake
+ * would surface only when Kubernetes starts, after the cluster has formed.
+ */
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
@@ -19,7 +22,7 @@ const ARGUMENT_MAX = 512
 
 export function argumentError(argument: string): string | null {
   if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
-  // Text after a line break would become a separate line in the service file.
+  // Reject control characters, because text after a line break would become a separate line in the service file.
   if (/\p{Cc}/u.test(argument))
     return 'contains a line break or another control character: write it on one line'
   const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
@@ -88,7 +91,8 @@ const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
 function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
   const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]
   const [flag] = parseFlags([argument], RESERVED[kind].letters)
-  // The driver accepts these flags because running clusters may already use them, so they are checked here.
+  // Reject reserved flags here in the configuration. The code that starts Kubernetes must tolerate some of these flags,
+  // because running clusters may already use them.
   if (kind === 'k3s' && flag?.name === 'kubelet-arg') return reservedOfKubelet(flag.value ?? next ?? '')
   const why = flag === undefined ? null : reservedReason(kind, flag.name)
   return flag !== undefined && why !== null ? { name: flag.name, why } : reservedFlag(kind, words)

@@ -51,13 +51,16 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
   return { ...edited, settings: withDefaults(edited.settings, named) }
 }
 
-/** Parses edited settings. Existing errors, which an earlier release accepted, do not block the change. */
+/**
+ * Parses edited cluster settings. Errors that the settings already had before the edit do not block the change, because
+ * an earlier release may have accepted those values.
+ */
 export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
   const previous = read(clusterText(before), before)
   const old = previous.errors.map(({ key, message }) => `${key} ${message}`)
   const { cluster, manifests, errors, advice } = read(text, before)
   const fresh = errors.filter(({ key, message }) => !old.includes(`${key} ${message}`))
-  // If the k3s settings could not be parsed, fall through and report the existing errors, which explain why.
+  // Accept the edit if it adds no errors and the k3s settings could still be parsed.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
       // A removed key is reset to its default.

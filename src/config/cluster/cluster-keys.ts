@@ -50,7 +50,8 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     rules,
     ...others
   } = k3s
-  // Compilation fails here if a new setting is not printed. An external datastore is configured on each server.
+  // The `satisfies` check fails to compile if a new k3s setting is not printed. `external` is omitted on purpose,
+  // because an external datastore is configured on each server.
   const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {

@@ -25,7 +25,7 @@ export const DISTRIBUTION_DEFAULTS = {
   flannel: 'vxlan',
   kubevip: {
     mode: 'manifest',
-    /** The same kube-vip version that Kairos uses by default. */
+    /** This is the kube-vip version that Kairos uses by default. */
     version: 'v1.2.3',
     image: 'ghcr.io/kube-vip/kube-vip',
   },

@@ -10,7 +10,7 @@ function refuse(key: string, message: string, hint: string): never {
   throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
 }
 
-/** Whether the key accepts this type of value. Other validation errors are ignored. */
+/** Whether a configuration key accepts this type of value, even if the value is invalid for another reason. */
 function acceptsType(key: string, value: unknown): boolean {
   const nested = key.split('.').reduceRight<unknown>((inside, name) => ({ [name]: inside }), value)
   const issues = musterSchema().safeParse(nested).error?.issues ?? []
@@ -33,7 +33,7 @@ export function nodeFor(key: string, word: string): Node {
   )
 }
 
-/** Text that only looks like YAML, such as `*.example`, is taken literally. */
+/** Parses an argument as YAML. Text that only looks like YAML, such as `*.example`, is kept as a literal string. */
 function yamlOf(key: string, word: string): Node {
   const { contents, errors, comment } = parseDocument(word, { logLevel: 'error' })
   const isWhole = errors.length === 0 && comment === null && !contents?.comment

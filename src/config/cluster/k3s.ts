@@ -27,10 +27,15 @@ export interface KubernetesInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
   readonly errors: ConfigIssue[]
-  /** Errors that only block forming a new cluster. An existing member uses the cluster's stored settings. */
+  /**
+   * Errors that block only the forming of a new cluster, because existing members use the cluster's stored settings.
+   */
   readonly bootstrapErrors: ConfigIssue[]
   readonly warnings: HostProblem[]
-  /** Warnings shown when the file is checked or applied. The daemon omits them, because they would never clear. */
+  /**
+   * Warnings for the user who checks or applies the file. The daemon does not report these warnings, because they would
+   * stay in its status permanently.
+   */
   readonly advice: HostProblem[]
   /** Collects the manifests that are inline in the configuration or in local files. */
   readonly localManifests: LocalManifest[]
@@ -125,7 +130,10 @@ function configKeyOf(path: readonly PropertyKey[]): string {
   return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
 }
 
-/** Validates the assembled settings. @param before the number of errors before the settings were read */
+/**
+ * Validates the assembled k3s or k0s settings.
+ * @param before the length of `errors` before these settings were read
+ */
 export function checkedKubernetes(
   { muster, errors, bootstrapErrors }: KubernetesInputs,
   kind: KubernetesKind,
@@ -176,7 +184,10 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
         hint: 'the names of k3s releases contain +k3s, those of k0s +k0s',
       }
 
-/** Reports a release that is too old. This blocks only bootstrap, because a member's file may be outdated. */
+/**
+ * Returns an error if the k3s or k0s version is too old for muster. The error blocks only the forming of a cluster,
+ * because an existing member's configuration file may name a version that the cluster no longer runs.
+ */
 function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
   const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
@@ -230,7 +241,7 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
     const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), errors)
-    // Members reject other characters in file names, but the names of k0s archives contain a +.
+    // Replace the characters that other members reject in file names, such as the + in the names of k0s archives.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
     return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
   })
@@ -248,7 +259,7 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
   return all
 }
 
-/** Downloads run as root on every machine, so they need a checksum. */
+/** Reports a download that has no checksum. A checksum is required, because the file runs as root on every machine. */
 function missingChecksum(place: ConfigLocation, errors: ConfigIssue[]): [] {
   const hint = 'add checksum: the hash, or the checksum file that comes with the release'
   errors.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
@@ -260,7 +271,7 @@ function readKubevip(
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
-  // muster implements the Kairos `kubevip:` block without kube-vip (see shared-address.ts).
+  // A Kairos `kubevip:` block alone does not deploy kube-vip, because muster manages that virtual IP itself.
   if (given === undefined) return null
   const fromKairos = kairos.draft.k3s.kubevip
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)

@@ -18,7 +18,7 @@ export interface LocalManifest {
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
 
-/** Reads the manifest list. The key is omitted if the list is empty, because older releases cannot parse it. */
+/** Reads the manifest list. An empty list yields no `manifests` key, because older releases reject that key. */
 export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests } {
   const { muster, errors, bootstrapErrors } = inputs
   const given = muster.values.distribution?.manifests ?? []
@@ -43,7 +43,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       const sha256 = readChecksum(checksum, called, at, errors)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
-    // A missing file blocks only bootstrap. An existing member uses the manifests that the cluster has stored.
+    // A missing manifest file blocks only the forming of a cluster, because members use the cluster's stored copy.
     const own =
       content === undefined
         ? fromFile(file ?? '', place, inputs)

@@ -28,7 +28,7 @@ export interface ConfiguredToken {
   readonly token: Token
   readonly isForeign: boolean
   /**
-   * The truncated tokens that earlier releases parsed from a line-wrapped EdgeVPN token and formed clusters with.
+   * The truncated tokens that earlier releases read from a line-wrapped EdgeVPN token. Existing clusters may use them.
    * Release 0536c11 read only the first line, and 3613af61 dropped the end of a quoted-printable token.
    */
   readonly former: readonly Token[]
@@ -152,7 +152,7 @@ export function readToken(
       kairos?.place('p2p.network_id'),
     )
   }
-  // Two network names may map to the same DNS label, so the original name is mixed into the secret.
+  // Mix the original network name into the secret, so that two names with the same DNS label form separate networks.
   const more = networkId === null || network === networkId ? [] : [networkId]
   const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
   const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]

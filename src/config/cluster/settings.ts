@@ -142,7 +142,7 @@ function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
   return hasRendezvous ? DEFAULTS.settleAfarMs : DEFAULTS.settleAloneMs
 }
 
-/** Returns how willing this machine is to become a server. Only `role: agent` is a hard constraint. */
+/** Returns this machine's preference for becoming a server. Only `role: agent` rules out the server role entirely. */
 function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings['serverPreference'] {
   const { role, server_preference: preference } = muster.values
   const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
@@ -251,7 +251,10 @@ function expectedMachines(inputs: SettingsInputs): number | null {
   return fromKairos.count
 }
 
-/** Rejects a `p2p.network_id` that differs from the token's network name: the user intended a separate cluster. */
+/**
+ * Rejects a `p2p.network_id` that differs from the network name in the token, because the user probably wants a
+ * separate cluster but would join the token's cluster.
+ */
 function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
   const id = kairos.draft.networkId
   if (text?.isKairos !== true || token === null || token.isForeign || id === null) return

@@ -9,7 +9,10 @@ import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './k3s.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
-/** Accepts CIDR notation as `ip address` prints it, but drops the prefix length: servers use their interface's. */
+/**
+ * The schema of the cluster's virtual IP. A prefix length such as /24 is accepted but dropped, because each server
+ * takes the subnet from its own network interface.
+ */
 export const addressKey = () =>
   checked('an IP address', addressError).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
 

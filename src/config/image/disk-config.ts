@@ -18,7 +18,7 @@ interface DiskConfig {
   readonly text: string
   readonly blocks: CloudConfig
   readonly others: readonly string[]
-  /** Unknown keys and invalid machine settings. These errors apply only to muster's own Debian image. */
+  /** Errors in the cloud-config's OS settings, such as unknown keys. They apply only to muster's own Debian image. */
   readonly machineErrors: readonly ConfigIssue[]
   /** The parsed machine settings, which netplan and cloud-init validate later. */
   readonly review: MachineReview

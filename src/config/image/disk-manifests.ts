@@ -4,8 +4,9 @@ import { isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
 
 /**
- * Returns a manifest's path under /oem. The name avoids .yaml, because Kairos and muster read such files as
- * configuration. The cloud-config needs the absolute path, because Kairos passes it on from another directory.
+ * Returns a manifest's path relative to /oem. The extension is not .yaml, because Kairos and muster would read a .yaml
+ * file as configuration. The cloud-config must refer to the manifest by absolute path, because Kairos hands the
+ * cloud-config to muster from another directory.
  */
 const inOem = (name: string): string => `manifests/${name}.manifest`
 

@@ -2,7 +2,8 @@
 import { isMap, isNode, isScalar, type Pair, parseDocument, type YAMLMap } from 'yaml'
 
 /**
- * Sets `muster.operators` by editing the text in place, because cloud-init reads an older YAML than muster writes.
+ * Sets `muster.operators` by editing the text in place. Serialising the file again could change its meaning, because
+ * muster writes YAML 1.2 and cloud-init reads YAML 1.1.
  * @param operators the complete new list
  * @returns null if the `muster:` block cannot be edited, for example because it is an alias
  */

@@ -41,7 +41,10 @@ export function takeSecretFiles(
   return files
 }
 
-/** Rejects clear-text passwords. Logins are stored unencrypted, so that recovery works while the disk is locked. */
+/**
+ * Rejects clear-text passwords when `disk_encryption` is set, because login settings are stored unencrypted so that an
+ * operator can log in while the disk is locked.
+ */
 export const plainPasswordErrors = ({
   config: { users = [], chpasswd },
   document,

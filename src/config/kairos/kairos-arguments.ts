@@ -61,7 +61,10 @@ interface MusterFlag {
   readonly why: string
 }
 
-/** Separates the flags that muster manages from the rest. Drops empty flags, which the Kairos reference contains. */
+/**
+ * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because the
+ * example configuration in the Kairos documentation contains them.
+ */
 function splitReservedFlags(words: readonly string[]): {
   readonly kept: string[]
   readonly mine: MusterFlag[]

@@ -51,7 +51,7 @@ export function readKairosBlocks(
   const given = new Map<string, LocatedValue>()
   const unknown: { readonly place: ConfigLocation; readonly hint: string }[] = []
   let hasP2p = false
-  // Kairos blocks outside a cloud-config have already been reported as errors.
+  // Read only cloud-config files, because Kairos blocks in other files have already been reported as errors.
   for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
     const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
     for (const block of new Set(blocks)) {
@@ -165,7 +165,7 @@ class Collector {
     } else if (this.#reported === REPORTED_KEYS_MAX) this.passedOver += 1
     else {
       this.#reported += 1
-      // Kairos ignores unknown keys, so a file with such keys must work here too.
+      // An unknown key is not an error, because Kairos ignores unknown keys and its files must also work with muster.
       const [block = '', ...rest] = path
       const known = KAIROS_TABLE.flatMap((entry) =>
         entry.key.startsWith(`${block}.`) ? [entry.key.slice(block.length + 1)] : [],

@@ -88,12 +88,12 @@ export type Warn = (code: ProblemCode, message: string, hint: string) => void
 
 export interface KairosEntry {
   readonly key: string
-  /** The equivalent key under `muster:`, which takes precedence. */
+  /** The equivalent key under `muster:`, which takes precedence over this Kairos key. */
   readonly becomes: string | null
   /** Whether Kairos would ignore this key, given the settings read so far. */
   isIdle?(draft: KairosDraft): boolean
   fault(value: unknown): string | null
-  /** Stores the key's value in the draft. @param value undefined if the key is not set */
+  /** Translates the Kairos key's value to muster settings in `draft`. `value` is undefined if the key is not set. */
   take(value: unknown, draft: KairosDraft, warn: Warn): void
 }
 
@@ -113,13 +113,13 @@ function entry<T>(
   }
 }
 
-/** Go's YAML parser accepts numbers and booleans as strings. */
+/** Accepts numbers and booleans as strings, as the YAML parser of Kairos does. */
 const lenientString = z.preprocess(
   (value) => (typeof value === 'number' || typeof value === 'boolean' ? String(value) : value),
   z.string(),
 )
 
-/** Go's YAML parser accepts YAML 1.1's booleans, such as `yes`. */
+/** Accepts YAML 1.1 booleans such as `yes`, as the YAML parser of Kairos does. */
 const bool = z.preprocess(truthOf, z.boolean())
 const flag = (
   key: string,
@@ -144,7 +144,7 @@ const USE_DISTRIBUTION_HINT =
 
 const DISTRIBUTION_KEYS = ['env', 'args', 'replace_env', 'replace_args']
 
-/** Kairos starts the first enabled block in this order. */
+/** The Kairos blocks that can start Kubernetes. If several are enabled, Kairos uses the first in this list. */
 const ENABLED = [
   ['k3s', 'k3s'],
   ['k3s-agent', 'k3s'],
@@ -255,7 +255,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     z.preprocess(numberOf, z.int().min(0).max(64)),
     (value, draft, warn) => {
       if (value === undefined) return
-      // Kairos does not count the first server.
+      // Add one, because the Kairos key `master_nodes` does not count the first server.
       const wanted = value + 1
       const servers = serverTarget(wanted)
       draft.servers = servers
@@ -300,7 +300,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // `k3s-agent.enabled` also activates the agent arguments, so muster.distribution.kind must not override it.
+    // `muster.distribution.kind` overrides the Kairos `enabled` keys, except for `k3s-agent.enabled`, which is still
+    // needed to activate the agent's arguments.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

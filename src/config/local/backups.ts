@@ -1,4 +1,7 @@
-/** Reads `muster.backups:`. The schedule is set on each machine, so that clusters can run mixed releases. */
+/**
+ * Reads `muster.backups:`. The backup schedule is a per-machine setting instead of a cluster-wide setting, so that it
+ * also works in clusters that run several muster releases.
+ */
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'

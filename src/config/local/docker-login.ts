@@ -16,7 +16,7 @@ export function dockerPassword(text: string, { registry, username }: Login): str
   const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths
   if (auths === undefined) return undefined
   for (const [address, entry] of Object.entries(auths)) {
-    // Docker Hub is written as https://index.docker.io/v1/.
+    // Reduce the address to a host name, because Docker's config lists Docker Hub as https://index.docker.io/v1/.
     const host = address
       .replace(/^https?:\/\//, '')
       .replace(/\/.*/, '')

@@ -77,7 +77,7 @@ export interface LocalK3s {
   readonly binDirectory: string | null
   /** The data directory of k3s or k0s, or null for its default. */
   readonly dataDirectory: string | null
-  /** Shell commands before k3s first starts, and after it is ready. */
+  /** The shell commands to run before k3s first starts, and after k3s is ready. */
   readonly hooks: { readonly before: readonly string[]; readonly after: readonly string[] }
   /** The URL of an external datastore, or null if the servers run the datastore. */
   readonly externalDb: Secret<string> | null
@@ -170,7 +170,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
       listen: remote?.listen ?? DEFAULTS.remote.listen,
     },
-    // A release without a URL is found by its checksum.
+    // An etcd archive needs no URL, because muster can also look up the file by its checksum.
     etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
     k3s: {
       bin: distribution?.bin ?? null,

@@ -40,7 +40,7 @@ const OS_DEFAULTS = {
 } as const
 
 const HEALTH_MAX_MS = 600_000
-/** The drain timeout must be shorter than a machine's whole rollout step (OS_ROLLOUT_STEP_MS). */
+/** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_MS). */
 const DRAIN_MAX_MS = 900_000
 const PASSWORD_BYTES_MAX = 64 * 1024
 
@@ -140,7 +140,7 @@ function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
   return settings
 }
 
-/** Whether the file is executable. Callers only warn, because its disk may not be mounted yet. */
+/** Whether the file is executable. Callers only warn if it is not, because the file's disk may not be mounted yet. */
 function isExecutable(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
@@ -205,7 +205,7 @@ function readPassword(
   const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
   const ofDocker = dockerPassword(source.text, login)
-  // Only warn, because existing members that have such a file must still be able to start.
+  // A Docker config without this registry's password causes only a warning, so that existing members still start.
   if (ofDocker === null) {
     warnings.push({
       code: 'config.ignored',

@@ -1,6 +1,7 @@
 /**
  * Generates the netplan and cloud-init configuration from /oem/90_custom.yaml at each boot, for the script
- * /usr/lib/muster/cloud-config. Neither program reads the original, so the token stays out of their caches and logs.
+ * /usr/lib/muster/cloud-config. netplan and cloud-init never read the original file, so the network token stays out of
+ * their caches and logs.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -57,7 +58,7 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
-  // Recovery skips `write_files` and commands, because they may be what broke the machine.
+  // The recovery system skips `write_files` and commands, because those settings may be what broke the machine.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (isRecovery) return errors
   rename(machine, config)
@@ -66,8 +67,9 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
 }
 
 /**
- * Reads `disk_encryption` from the cloud-config in /oem, ignoring the settings of an unconfirmed upgrade. If the disk
- * switched to the upgrade's unlock servers, the previous OS image might be unable to unlock it after a rollback.
+ * Reads `disk_encryption` from the cloud-config in /oem, ignoring the settings of an OS upgrade that may still be
+ * rolled back. If the disk switched to the upgrade's unlock servers, the previous OS image might be unable to unlock
+ * it.
  */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
@@ -123,7 +125,7 @@ function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig)
   else write(join(root, NETPLAN), netplan)
 }
 
-/** Serialises as YAML 1.1, which cloud-init reads and in which more strings need quotes. */
+/** Serialises as YAML 1.1, the version that cloud-init reads, so that strings such as `no` are quoted. */
 export const yamlFor = (content: object): string =>
   stringify(content, {
     version: '1.1',

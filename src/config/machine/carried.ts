@@ -19,16 +19,19 @@ import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.t
 import { outlineOf } from './outline.ts'
 
 export const CLOUD_CONFIG = 'oem/90_custom.yaml'
-/** Records which image's settings were last written to the cloud-config, and the settings that they replaced. */
+/** The file that records which OS image last wrote its settings to the cloud-config, and the previous settings. */
 const RECORD = 'oem/carried.json'
-/** A copy of the settings appended to the running image, whose file may be replaced while it runs. */
+/** A copy of the cloud-config settings appended to the running OS image, because the image file may be replaced. */
 const IMAGE_SETTINGS = 'run/muster-cloud-config/carried.yaml'
 const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 
 const BLOCK_BYTES = 4096
 const FOOTER_BYTES = 32
 const FOOTER = /^muster cloud-config 1 (\d{10})$/
-/** The offset of the file system UUID. Staging derives the UUID from the checksum of the whole image. */
+/**
+ * The byte offset of the file system UUID in an OS image. The UUID identifies the image, because an upgrade derives it
+ * from the image's checksum.
+ */
 const UUID_AT = 1_128
 
 export const keysText = (keys: object): string =>
@@ -42,19 +45,19 @@ export function trailerOf(keys: object): Buffer {
   return Buffer.concat([Buffer.alloc(BLOCK_BYTES - (end.length % BLOCK_BYTES)), end])
 }
 
-/** Returns the settings appended to an OS image, or null if there are none. */
+/** Returns the cloud-config settings appended to an OS image, or null if there are none. */
 function keysIn(system: string): string | null {
   const end = statSync(system).size - FOOTER_BYTES
   const [, length] = FOOTER.exec(readPart(system, end).toString()) ?? []
   return length === undefined ? null : readPart(system, end - Number(length), Number(length)).toString()
 }
 
-/** Parses only the fields that are needed here, because a later release may have written the settings. */
+/** Parses only the cloud-config fields that are needed here, so that fields from a later release cause no error. */
 const filesSchema = z.object({
   write_files: z.array(z.object({ path: z.string(), permissions: z.string().optional() })).default([]),
 })
 
-/** Returns an error message if the settings would store a private file outside the encrypted partition. */
+/** Returns an error message if the cloud-config settings would store a private file outside the encrypted partition. */
 export function exposureOf(keys: unknown): string | null {
   const secret = filesSchema.parse(keys).write_files.find(({ permissions }) => isPrivateMode(permissions))
   if (secret === undefined) return null
@@ -81,8 +84,8 @@ export function unpackCarried(root: string): void {
 }
 
 /**
- * A valid cloud-config without settings. An empty file counts as invalid, so the machine would keep the accounts of its
- * previous boot.
+ * A valid cloud-config without settings. An empty file would not work: it counts as invalid, which makes the machine
+ * keep the accounts of its previous boot.
  */
 const NO_KEYS = 'users: []\n'
 
@@ -106,7 +109,10 @@ function stateOf(root: string) {
 const writeRecord = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
 
-/** Returns the name and text of carried.json without the saved settings, for the unencrypted partition. */
+/**
+ * Returns the name and text of a copy of /oem/carried.json for the unencrypted partition. The copy omits the previous
+ * cloud-config settings, which may contain secrets.
+ */
 export function clearRecord(root: string): readonly [string, string] {
   const record = recordSchema.parse(jsonOrNull(readPart(join(root, RECORD), 0).toString()))
   return [basename(RECORD), JSON.stringify({ ...record, before: { system: '', keys: '' } })]
@@ -131,7 +137,10 @@ export function carriedError(root: string, others: readonly { readonly alive: bo
   return isDeepStrictEqual(before, after) ? null : 'with its new network it reaches no other machine'
 }
 
-/** Writes a confirmed upgrade's settings to the cloud-config. This is safe to repeat after a power failure. */
+/**
+ * Writes the settings appended to the OS image into the machine's cloud-config, once the upgrade has succeeded. This is
+ * safe to repeat after a power failure.
+ */
 export function keepCarried(root: string): void {
   const { system, keys, record, isPending } = stateOf(root)
   if (!isPending) return

@@ -22,7 +22,10 @@ export const IGNORED_CLOUD_KEYS: ReadonlyMap<string, string> = new Map([
   ['final_message', 'the machine’s screen says when it is ready'],
 ])
 
-/** Unsupported keys, each with an alternative. They are rejected because the machine would lack what they request. */
+/**
+ * Unsupported cloud-config keys, each with a suggested alternative. They are errors, because ignoring them would leave
+ * the machine without something that the user asked for.
+ */
 export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
   ['user', NO_DEFAULT],
   ['password', NO_DEFAULT],
@@ -35,7 +38,10 @@ export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
   ['autoinstall', 'this key is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
 ])
 
-/** Matches an unconditional reboot or shutdown command. A conditional command may run only once, and is allowed. */
+/**
+ * Matches an unconditional reboot or shutdown command. A conditional one is allowed, because it need not run at every
+ * boot.
+ */
 const SHUTDOWN_COMMAND =
   /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/
 const APT_COMMAND = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
@@ -43,7 +49,10 @@ const STARTS_KUBERNETES = /\bget\.(k3s\.io|k0s\.sh)\b/
 
 type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | string[])[] | undefined }
 
-/** Checks `bootcmd` and `runcmd` at build time only. Installed machines keep running their existing commands. */
+/**
+ * Checks `bootcmd` and `runcmd` for commands that cannot work on muster's OS. The check runs only when an image is
+ * built, so that installed machines keep running their existing commands.
+ */
 export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): void {
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {

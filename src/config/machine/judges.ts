@@ -27,7 +27,10 @@ const NETPLAN = 'netplan.readthedocs.io describes its keys'
 const CLOUD_INIT = 'correct or remove it; docs.cloud-init.io describes its keys'
 const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
 
-/** Runs the validators in an in-memory overlay, which needs root. @param root the image's root directory */
+/**
+ * Runs netplan and cloud-init in an in-memory overlay of the image to validate a cloud-config. Needs root.
+ * @param root the image's root directory
+ */
 export async function judge(
   { document, config, written, unread }: MachineReview,
   root: string,
@@ -82,7 +85,8 @@ export async function judge(
   const unknown = unread
     .filter((key) => !answer.keys.includes(key))
     .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
-  // Validation skips `bootcmd`. If `bootcmd` creates accounts, cloud-init's errors may be false, so only warn.
+  // Report cloud-init's errors only as warnings if `bootcmd` creates accounts, because validation does not run
+  // `bootcmd` and those accounts would appear to be missing.
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
   const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
   const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
@@ -90,8 +94,8 @@ export async function judge(
 }
 
 /**
- * Lists the simulated machines for which netplan validates the configuration: one without known interfaces, and one for
- * each MAC address together with the other members of its bond or bridge.
+ * Lists the simulated machines for which netplan validates the configuration. One machine has no known interfaces. Each
+ * other machine has one configured MAC address, plus the other interfaces of the same bond or bridge.
  */
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
@@ -102,7 +106,7 @@ function machinesIn(network: Network): NetworkInterface[][] {
   return [[], ...cards.map(({ own }) => cards.filter((other) => !own.isDisjointFrom(other.own)))]
 }
 
-/** Parses only the first line of a netplan error. Later lines quote the file, and may show a Wi-Fi password. */
+/** Parses only the first line of a netplan error, because later lines quote the file and may show a Wi-Fi password. */
 function readNetplan(output: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
   const first =
     /^.*(Error in network definition|ERROR).*/m.exec(output)?.[0] ?? output.trim().split('\n').at(-1) ?? ''

@@ -170,7 +170,10 @@ export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePar
   return document === null ? { config: {}, written: {} } : readMachineConfig(document, errors)
 }
 
-/** Parses the machine settings. Any error drops its whole top-level key: a partial command list could do harm. */
+/**
+ * Parses the OS settings of a cloud-config. A top-level key with any error is dropped entirely, because applying only a
+ * part of it, such as half of a command list, could do harm.
+ */
 function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): MachinePart {
   for (const { key, fix } of otherKeys(document))
     if (fix !== null)

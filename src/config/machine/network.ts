@@ -1,6 +1,7 @@
 /**
  * Parses the `network:` block, which is in netplan format. netplan does most of the validation (judges.ts). muster
- * reads only the fields that assign entries to machines, and detects mistakes that netplan accepts.
+ * reads only the fields that decide which interface definitions apply to which machine, and detects mistakes that
+ * netplan accepts.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -30,14 +31,14 @@ const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
   abort: true,
 })
 
-/** An interface name within the kernel's length limit. netplan only warns about longer names. */
+/** An interface name within the kernel's length limit. muster checks the length, because netplan only warns. */
 const linkName = matching(
   /^[^\s/:]{1,15}$/,
   'cannot be the name of a network interface',
   'use at most 15 letters, digits, dots and dashes',
 )
 
-/** Drops `renderer`, because the image has only networkd. netplan rejects settings that need NetworkManager. */
+/** Drops netplan's `renderer` key, because the OS image has only systemd-networkd and no NetworkManager. */
 const withoutRenderer = <Rest extends z.ZodType>(rest: Rest) =>
   z.preprocess((given) => {
     if (typeof given !== 'object' || given === null || !('renderer' in given)) return given
@@ -94,9 +95,9 @@ export interface NetworkEntry {
   readonly name: string
   readonly settings: z.output<typeof entrySchema>
   readonly addresses: readonly string[]
-  /** The MAC address that the entry matches, or null. */
+  /** The MAC address that this netplan interface definition matches, or null. */
   readonly card: string | null
-  /** The names of the underlying entries: the members of a bond or bridge, or the parent of a VLAN. */
+  /** The names of the underlying interfaces: the members of a bond or bridge, or the parent of a VLAN. */
   readonly lower: readonly string[]
   /** Whether the interface is local to the machine, such as loopback or a bridge without members. */
   readonly isInternal: boolean
@@ -130,7 +131,10 @@ export const entriesOf = (network: Network): NetworkEntry[] =>
 export const besideEntries = (network: Network): object =>
   Object.fromEntries(Object.entries(network).filter(([key]) => !Object.hasOwn(SECTIONS, key)))
 
-/** Returns the entries that apply to a machine with these MAC addresses. A bond needs only one of its members. */
+/**
+ * Returns the names of the netplan interfaces that apply to a machine with these MAC addresses. A bond applies if the
+ * machine has at least one of the bond's members.
+ */
 export function namesOn(entries: readonly NetworkEntry[], cards: readonly string[]): ReadonlySet<string> {
   const names = new Set<string>()
   for (let before = -1; before < names.size; ) {
@@ -167,10 +171,10 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   }
 }
 
-/** Rejects gateways outside the interface's subnets. The kernel refuses such routes, and nothing else reports it. */
+/** Rejects gateways outside the interface's subnets, because the route would fail at boot without a visible error. */
 function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
   const { routes = [], gateway4, dhcp4 } = settings
-  // netplan aborts without a line number on a default route that has no gateway.
+  // Detect a default route without a gateway here, because netplan's own error for it has no line number.
   const missingGateway = routes.findIndex(
     ({ to, via, from }) => to === 'default' && (via ?? from) === undefined,
   )
@@ -194,7 +198,7 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
 
 /**
  * Checks that no two machines that share this cloud-config would get the same IP address.
- * @param shared the cluster's `address`
+ * @param shared the cluster's virtual IP
  */
 export function checkAddresses(network: Network, shared: string | null, refuse: Refuse): void {
   const entries = entriesOf(network)

@@ -110,7 +110,7 @@ export function cloudInitOf(
   return {
     ...withoutEmpty(rest),
     ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
-    // Password expiry would force a change after every boot, because changed passwords do not persist.
+    // Disable password expiry. A changed password is lost at reboot, so users would have to change it after every boot.
     ...(rest.chpasswd && { chpasswd: withoutEmpty({ ...rest.chpasswd, expire: false }) }),
     users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
   }
@@ -126,7 +126,9 @@ const groupNames = (given: unknown): string[] =>
 const withoutEmpty = (keys: object): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
-/** Builds a cloud-init user. Unlike cloud-init's default, a configured password is unlocked. SSH keys always work. */
+/**
+ * Builds a cloud-init user entry. It enables password login if a password is set, which cloud-init does not by default.
+ */
 function accountOf(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account
   const password = passwordOf(account)

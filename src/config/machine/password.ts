@@ -15,7 +15,7 @@ const NO_PASSWORD = /^([*!]+(\$\S+\$\S+|[01x]|LK|NP|lock(ed)?|disabled|invalid|n
 export const isShadowField = (given: string): boolean =>
   HASH.test(given.trim()) || NO_PASSWORD.test(given.trim())
 
-/** Text that is not a usable hash, but was probably not meant as a clear-text password either. */
+/** Matches text that is not a usable password hash, but was probably not meant as a clear-text password either. */
 const AMBIGUOUS: readonly RegExp[] = [
   // A marker for "no password", such as the x of /etc/passwd, or a marker with extra quotes.
   /^["'\\]*(x+|NP|LK|locked|disabled|none|null|false|[*!]+)["']*$/i,
@@ -33,7 +33,10 @@ const AMBIGUOUS: readonly RegExp[] = [
 const isAmbiguous = (given: string): boolean =>
   !isShadowField(given) && AMBIGUOUS.some((pattern) => pattern.test(given.trim()))
 
-/** Returns the password under the matching cloud-init key, without trailing newlines, or null if locked or unset. */
+/**
+ * Returns an account's password under the cloud-init key for its form (hashed or clear text), without trailing
+ * newlines. Returns null if the password is locked or unset.
+ */
 export function passwordOf({ passwd = '', ...given }: PasswordKeys): PasswordKeys | null {
   const field = (given.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
   if (field !== '') return HASH.test(field) ? { hashed_passwd: field } : null
@@ -94,8 +97,8 @@ const writtenPasswords = z.object({
 })
 
 /**
- * Refuses ambiguous passwords at build time. At boot they are only locked, because an error there would drop
- * all accounts with their SSH keys.
+ * Rejects passwords that look like placeholders or damaged hashes when an image is built. At boot, such a password is
+ * locked instead, because an error would discard all accounts and their SSH keys.
  */
 export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
   const { users, chpasswd } = writtenPasswords.parse(written)

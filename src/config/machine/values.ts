@@ -64,7 +64,9 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
       }
     })
 
-/** Picks a schema by whether the value is a string. Unlike a union, it reports only that schema's errors. */
+/**
+ * Validates strings with one schema and other values with another. Unlike a union, it reports only one schema's errors.
+ */
 export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
   z.unknown().transform((given, context): z.output<First> | z.output<Second> => {
     const result = typeof given === 'string' ? ifText.safeParse(given) : otherwise.safeParse(given)

@@ -25,7 +25,7 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
     const read = readDocument(part, line)
-    // k3s detects JSON by a document's first character. A --- on the file's first line is part of the document.
+    // k3s treats a document that starts with `{` as JSON, unless a `---` on the file's first line precedes the `{`.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
       ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
@@ -66,7 +66,7 @@ function parse(text: string) {
     uniqueKeys: false,
     merge: true,
     logLevel: 'error',
-    // Kubernetes needs no space before a comment.
+    // Strict mode requires a space before a comment, but Kubernetes does not.
     strict: false,
   })
   return { document, lines, error: document.errors[0] }
@@ -112,7 +112,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
   return { errors, warnings }
 }
 
-/** No manifest is nested deeper than this many columns. */
+/** An indentation, in columns, that is assumed to be deeper than that of any real manifest. */
 const INDENT_MAX = 200
 
 /** Indents the continuation lines of bracketed and quoted values, without changing values or line numbers. */
@@ -149,7 +149,7 @@ function firstOpener(text: string): number | null {
   return null
 }
 
-/** Measures a bracketed or quoted value by lexing it as a top-level value, which needs no indentation. */
+/** Returns the length of the bracketed or quoted YAML value at the start of the text, regardless of its indentation. */
 function lengthOfValue(text: string): number {
   let depth = 0
   for (const [token, offset] of tokensOf(text)) {

@@ -5,7 +5,8 @@ import { yamlDocuments } from './kubernetes-yaml.ts'
 import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
 
 /**
- * Yields to the event loop after each document, so that a large manifest does not delay the daemon's heartbeats.
+ * Parses a manifest's objects, and yields to the event loop after each document, so that a large manifest does not
+ * delay the daemon's heartbeats.
  * @returns why k3s and k0s cannot read the manifest, or null
  */
 export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknown, string | null, undefined> {

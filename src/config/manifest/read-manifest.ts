@@ -49,7 +49,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     return refuse({ message, hint })
   }
   const objects: ManifestObject[] = []
-  // A key indented with no-break spaces is valid YAML, but the spaces become part of the key.
+  // Check valid YAML for paste errors too, because no-break spaces in the indentation silently become part of a key.
   const warnings: ManifestIssue[] = [pasteError(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
@@ -107,7 +107,10 @@ const KUSTOMIZATION: ManifestIssue = {
   hint: 'render it first: `kubectl kustomize DIRECTORY > app.yaml`',
 }
 
-/** Detects web pages, archives and Helm templates. Use only on invalid files: valid manifests may contain `{{`. */
+/**
+ * Detects web pages, archives and Helm templates. Call this only for invalid files, because a valid manifest may
+ * contain `{{` and would be mistaken for a Helm template.
+ */
 function wrongFileType(text: string): ManifestIssue | null {
   const first = text.trimStart().slice(0, 64)
   const why = /^(<[!?h]|PK|\{\\rtf)/i.test(first) ? stray(first) : null

@@ -80,7 +80,10 @@ function userDataWithBlock(root: string, errors: ConfigIssue[]): ConfigFile | nu
   return source !== null && mentions(source.text, ['muster']) ? source : null
 }
 
-/** Explains a missing token: a file that was added later hides the block in the user data. */
+/**
+ * Reports that the `muster:` block in cloud-init's user data is ignored because another configuration file exists. This
+ * explains to the user why no token was found.
+ */
 export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]): ConfigIssue[] {
   const file = userDataWithBlock(root, [])?.file
   if (file === undefined || first === undefined || first.file === file) return []

@@ -13,7 +13,10 @@ export interface MergedConfig {
   place(key: string): ConfigLocation
   /** Whether any file sets the key, even to an invalid value. */
   isNamed(key: string): boolean
-  /** Whether the key may be set but invalid, misspelled or unreadable. An error has then been reported already. */
+  /**
+   * Whether the user may have tried to set the key, but it is invalid, misspelled or in an unreadable file. An error
+   * has already been reported in those cases.
+   */
   mayBeSet(key: string): boolean
 }
 
@@ -41,7 +44,7 @@ export function mergeBlocks(
     blocks.some(({ faulty }) =>
       faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
-  // The hint names the key that was probably meant.
+  // A key counts as mistyped if the hint of an earlier error suggests it as the intended key.
   const isMistyped = (key: string): boolean =>
     errors.some(({ hint }) => hint === `did you mean muster.${key}?`)
   return {

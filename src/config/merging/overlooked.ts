@@ -1,4 +1,4 @@
-/** Finds ignored settings, to explain why no configuration was found. */
+/** Finds settings in places that muster does not read, to explain why no configuration was found. */
 import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
 import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
@@ -45,7 +45,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
   }
 }
 
-/** Reports a `config_url`. muster receives the downloaded configuration only if kairos-agent starts muster. */
+/** Reports a Kairos `config_url`, because the configuration at that URL reaches muster only through kairos-agent. */
 export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   const url = document.isCloudConfig ? document.block('config_url', []) : null
   if (typeof url !== 'string' || url === '') return null
@@ -56,7 +56,7 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   }
 }
 
-/** Reports a block from which another Kairos provider in the image would form a second cluster. */
+/** Reports a cloud-config block that would make another Kairos provider plugin in the image form a second cluster. */
 export function forOtherProvider(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {

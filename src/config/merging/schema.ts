@@ -32,11 +32,14 @@ export const DEFAULTS = {
   /** `auto` means 1 server for up to 2 machines, 3 for up to 6, and otherwise 5, as etcd recommends. */
   servers: 'auto',
   admission: 'open',
-  /** Above this number of nodes, a full WireGuard mesh becomes too expensive. */
+  /** The default node limit. In larger clusters, a full WireGuard mesh becomes too expensive. */
   maxNodes: 1_000,
   vpn: {
     mode: 'wireguard',
-    /** A range that LANs, container runtimes and Kubernetes rarely use. It has room for 65,534 machines. */
+    /**
+     * The default mesh range, which LANs, container runtimes and Kubernetes rarely use. It has room for 65,534
+     * machines.
+     */
     cidr: '10.86.0.0/16',
     interface: MESH_INTERFACE,
     port: MESH_PORT,
@@ -56,14 +59,17 @@ export const DEFAULTS = {
   allowEphemeral: false,
   /** The wait for more machines before bootstrap. It covers the spread in boot times of identical machines. */
   settleMs: 10_000,
-  /** With `expect: 1`, wait for discovery to finish. A machine that missed the first would form a second cluster. */
+  /**
+   * With `expect: 1`, a machine waits this long for peer discovery before it forms a cluster. Otherwise it could
+   * overlook an existing machine and form a second cluster.
+   */
   settleAloneMs: DISCOVERY_MS,
-  /** The wait with `expect: 1` and a rendezvous. It is longer, because a public DHT lookup takes a minute. */
+  /** The wait before forming a cluster with `expect: 1` and a rendezvous server. A public DHT lookup takes a minute. */
   settleAfarMs: 3 * 60_000,
   /** `::` is skipped on machines without IPv6. */
   listen: ['0.0.0.0', '::'],
   state: '/var/lib/muster',
-  /** On Kairos, only /usr/local survives an OS upgrade. */
+  /** The state directory on Kairos, where only /usr/local survives an OS upgrade. */
   stateOnKairos: '/usr/local/muster',
   socket: '/run/muster.sock',
   /** The dashboard listens on the port after the peer-to-peer port 7946. */
@@ -92,7 +98,7 @@ function isEd25519(value: string): boolean {
   try {
     return peerIdFromString(value).type === 'Ed25519'
   } catch {
-    // The library's error is about base encodings, and would not help the user.
+    // Discard the parser's error, because it is about base encodings and would not help the user.
     return false
   }
 }

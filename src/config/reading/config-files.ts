@@ -26,7 +26,7 @@ export const TOKEN_BYTES_MAX = 16_384
 const OWN_DIRECTORY = 'etc/muster'
 /** cloud-init's copy of the user data, after it has unpacked, rendered and merged all parts. Only root can read it. */
 export const USER_DATA_COPY = 'var/lib/cloud/instance/cloud-config.txt'
-/** Docker makes secrets here world-readable. That is harmless, because the container has no other users. */
+/** The directory of Docker secrets. World-readable files there are harmless, because a container has no other users. */
 const CONTAINER_SECRETS = '/run/secrets/'
 
 export interface ConfigFile {
@@ -91,7 +91,10 @@ export function isKairos(root: string): boolean {
 
 const ABSENT = 'does not exist'
 
-/** Whether the error is a missing file that only the target machine needs, unlike token and checksum files. */
+/**
+ * Whether the error reports a missing file that has to exist only on the machine that will use the configuration. Token
+ * and checksum files do not count, because they are needed to read the configuration.
+ */
 export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
 

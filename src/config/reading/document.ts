@@ -16,13 +16,13 @@ import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.
 import { isTemplate, otherForm } from './cloud-init.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 
-/** Matches cloud-init's header and its Kairos variants. Trailing text is allowed only on the first line. */
+/** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
 /** Matches a misspelled #cloud-config header, which Kairos does not accept. */
 const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
-/** As in Kairos, the header may be within this many lines, after comments or `## template: jinja`. */
+/** How many lines are searched for the `#cloud-config` header. As in Kairos, comments may precede the header. */
 const HEADER_LINES = 10
-/** Limits alias expansion ("billion laughs"), but allows two aliases per machine in the largest cluster. */
+/** Limits YAML alias expansion ("billion laughs"), but allows two aliases per machine in the largest cluster. */
 export const ALIASES_MAX = 10_000
 
 /** The YAML errors that are safe to show. Other error messages quote the file, which may contain secrets. */
@@ -77,14 +77,14 @@ export class ConfigDocument {
     const lines = new LineCounter()
     let document: Document
     try {
-      // `block()` checks for duplicate keys, but only in the blocks that muster reads.
+      // Allow duplicate keys here, because `block()` rejects them later in the blocks that muster reads.
       document = parseDocument(text, {
         lineCounter: lines,
         prettyErrors: false,
         uniqueKeys: false,
-        // Go's YAML parser, which Kairos uses, supports `<<: *name`.
+        // Enable merge keys (`<<: *name`), because Kairos supports them.
         merge: true,
-        // `silent` would ignore further documents without an error.
+        // With the log level `silent`, the parser would not report a file that has several YAML documents.
         logLevel: 'error',
       })
     } catch {
@@ -187,7 +187,10 @@ export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 /** Replaces Unicode spaces and removes code fences, which come from copy and paste. Line numbers are preserved. */
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
-/** Whether extra YAML documents are empty or (in a cloud-config) irrelevant. Kairos reads only the first document. */
+/**
+ * Whether the YAML documents after a file's first can be ignored, as Kairos does. They can if they are empty or, in a
+ * cloud-config, contain no key that muster reads.
+ */
 const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
   (ours !== null && !mentions(documents, ours))

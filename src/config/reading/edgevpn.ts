@@ -4,7 +4,7 @@ import * as z from 'zod'
 
 /** The maximum token length. Generated tokens have a few hundred characters, but users edit them. */
 const TEXT_MAX = 8_192
-/** A token with fewer secret characters than this is guessable. EdgeVPN generates five strings of 43 characters. */
+/** An EdgeVPN token with fewer secret characters than this counts as guessable. A generated token has 5 × 43. */
 const MATERIAL_MIN = 22
 
 /** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */
@@ -49,7 +49,7 @@ export function readEdgevpnToken(text: string): EdgevpnToken | null {
 
 function decode(text: string): z.output<typeof tokenSchema> | null {
   try {
-    // Kairos' interval of 2^63 - 1 seconds is too large for a JavaScript number.
+    // Parse integers as BigInt, because Kairos tokens contain an interval of 2^63 - 1 seconds.
     const data: unknown = parse(Buffer.from(text, 'base64').toString('utf8'), {
       intAsBigInt: true,
       maxAliasCount: 0,

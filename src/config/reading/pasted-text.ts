@@ -17,7 +17,7 @@ const VARIABLE = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKE
 
 /** Extracts the secret from a file's text. Returns null if the text has several lines besides comments. */
 export function secretOf(text: string): string | null {
-  // Passwords may begin with #.
+  // If the file has only comment lines, keep them, because a password may begin with #.
   const lines = (withoutComments(text) || text.trim()).split('\n')
   const [line = ''] = lines
   if (lines.length > 1) return null

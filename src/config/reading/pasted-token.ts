@@ -14,7 +14,7 @@ const LINES_MAX = 64
 export function bareToken(text: string): string {
   const found = tokenAsWritten(text)
   if (text.length > TEXT_MAX || readEdgevpnToken(found)?.missing.length === 0) return found
-  // A mail program (quoted-printable) ends each wrapped line with =, and writes a real = as =3D.
+  // Undo the quoted-printable encoding of email, which ends each wrapped line with = and writes a real = as =3D.
   const decoded = tokenAsWritten(
     text
       .replace(/=\s+/g, '')
@@ -74,7 +74,9 @@ function edgevpnToken(text: string): string | null {
 /** Matches one line of a wrapped token with surrounding punctuation, such as an email's `>` or a shell's `\`. */
 const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
 
-/** Returns candidates for a wrapped token: the text from `start` to the line's end, extended one line at a time. */
+/**
+ * Lists the possible texts of a line-wrapped token: from `start` to the end of its line, then with one more line each.
+ */
 function unwrappedCandidates(text: string, start: string): string[] {
   const at = text.indexOf(start)
   if (at === -1) return []

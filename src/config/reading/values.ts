@@ -94,7 +94,10 @@ export function duration(maxMs: number, longest: string, zero?: string) {
 
 const RATE = /^(\d{1,6})([kMG])B\/s$/
 const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
-/** The lowest rate limit in bytes per second. Below it, an image takes weeks and each frame stalls the connection. */
+/**
+ * The lowest allowed transfer rate limit, in bytes per second. At lower rates, image transfers would be impractically
+ * slow and each data frame would stall the connection.
+ */
 const RATE_MIN = 64_000
 
 /** Parses a rate such as `10MB/s` into bytes per second. */

@@ -9,8 +9,8 @@ export interface PackageSource {
 }
 
 /**
- * cloud-init runs the scripts in this directory before `runcmd`, and checks the exit code of each. Of `runcmd`
- * it checks only the last command.
+ * The install script's path. cloud-init runs the scripts in this directory before `runcmd`, and reports each failure.
+ * In `runcmd` itself, only a failure of the last command would be reported.
  */
 export const INSTALL_SCRIPT_PATH = '/var/lib/cloud/scripts/per-instance/install-muster'
 

@@ -27,10 +27,12 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   if (source === null || input === null || errors.length > 0) throw new ConfigError(errors)
   const config = readConfig({ files: [path], env: {}, flags: {}, isForOthers: true, inImage: new Map() })
 
-  // cloud-init reads YAML 1.1, and muster reads YAML 1.2. The failsafe schema keeps `0644` and `off` as written.
+  // Keep values such as `0644` and `off` as written (failsafe schema), because cloud-init's YAML 1.1 and muster's YAML
+  // 1.2 interpret them differently.
   const options = { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' } as const
   const body = source.text.replace(/^#cloud-config.*\n/m, '')
-  // A non-breaking space in the user's own files must stay, unless it stands for indentation or follows a key.
+  // Replace non-breaking spaces only if the text looks pasted: it has one in the indentation or after a colon, or it
+  // has a code fence. Otherwise they may be intended content of embedded files.
   const isPasted = /^ *[^\S \t\r\n]|:[^\S \t\r\n]|^```/m.test(body)
   const output = parseDocument(isPasted ? plainYaml(body) : body, options)
   if (isMap(output.contents)) output.contents.flow = false

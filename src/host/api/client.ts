@@ -31,7 +31,7 @@ type Arguments<R, Request = PartOf<R, 'request', 'input'>> = [Request] extends [
   ? [signal?: AbortSignal]
   : [request: Request, signal?: AbortSignal]
 
-/** A client method for each route of a table. */
+/** A client method for each route in a table of API routes. */
 type RouteMethods<Table> = {
   readonly [Name in keyof Table]: (
     ...given: Arguments<Table[Name]>
@@ -43,7 +43,7 @@ type RouteMethods<Table> = {
 /** Methods throw NoDaemonError if the daemon is unreachable, and DaemonApiError on an error or invalid response. */
 export type DaemonClient = ReturnType<typeof clientOver>
 
-/** The response size limit. The largest status document has 4,096 nodes of less than 1 KiB each. */
+/** The response size limit. It allows for the largest status document, with 4,096 nodes of less than 1 KiB each. */
 const RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 
 export const connectTo = (socketPath: string): DaemonClient => clientOver(overSocket(socketPath))
@@ -88,7 +88,10 @@ export function clientOver(transport: DaemonTransport) {
   }
 }
 
-/** Retries without `allowUnchecked` for daemons up to 0.3.0, which reject the field and have no such check. */
+/**
+ * Sends a request with `allowUnchecked`, which overrides an inconclusive data loss check. If the daemon rejects the
+ * field, as releases up to 0.3.0 do, the request is sent again without it.
+ */
 function withOverride<T>(
   allowUnchecked: boolean | undefined,
   send: (override: object) => Promise<T>,

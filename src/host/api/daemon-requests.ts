@@ -42,7 +42,7 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
 export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
   withRefusal(bytes.then((bytes) => ({ bytes })))
 
-/** The response has one item if the member shares the file. */
+/** Asks a member whether it serves the file with a given checksum. The response has one item if so. */
 export const FILE_CALL = peerCall({
   about: 'file',
   request: z.object({ sha256: artefactSchema.shape.sha256 }),
@@ -50,7 +50,9 @@ export const FILE_CALL = peerCall({
   timeoutMs: 15_000,
 })
 
-/** Whether another member has the file. If that member does not respond, the client uploads the file again. */
+/**
+ * Whether another member already has the file with this checksum. A member that does not respond counts as lacking it.
+ */
 export async function isOnAnotherMember(
   sha256: string,
   { self, nodes }: StatusDocument,
@@ -79,7 +81,10 @@ export async function withRefusal<Fields extends object>(
   }
 }
 
-/** Sets `acceptDowntime` on a command if `accepts` is true. A signed command is left as is, to keep it valid. */
+/**
+ * Sets `acceptDowntime` on a command if `accepts` is true. A signed command is not changed, because a change would
+ * invalidate its signature.
+ */
 export function withDowntime(command: Command, { operator }: CommandIssuer, accepts: boolean): Command {
   if (operator !== null || !accepts) return command
   if (command.verb === 'act-run' || command.verb === 'run-all') return { ...command, acceptDowntime: true }

@@ -57,7 +57,7 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
   const own = handlersOver(view)
   const all = [
     ...Object.entries(ROUTES).flatMap(([name, route]) =>
-      // The type of DaemonView ensures that the view has every handler that this file lacks.
+      // The cast is safe, because the type DaemonView requires a handler for every route that is not in `own`.
       bindRoutes({ [name]: route as Route }, (name in own ? own : view) as never),
     ),
     ...ORDER_ROUTES.flatMap((order) =>

@@ -1,4 +1,4 @@
-/** Streams the daemon's log. A slow client loses lines; the daemon never waits. */
+/** Streams the daemon's log to API clients. Lines are dropped for a slow client, so that the daemon never blocks. */
 import { Readable } from 'node:stream'
 import type { LogEvent } from '../base/log/log.ts'
 import type { DaemonParts } from './view.ts'

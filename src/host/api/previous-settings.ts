@@ -1,4 +1,7 @@
-/** Stores the previous k3s or k0s settings for a later rollback, because the plan drops them after a rollout. */
+/**
+ * Stores the previous k3s or k0s settings for a later rollback, because the cluster's plan keeps them only until the
+ * rollout of the new settings ends.
+ */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
@@ -31,7 +34,7 @@ export function trackPreviousSettings(
   onError: (error: unknown) => void,
 ): SettingsBefore {
   const file = join(stateDirectory, 'settings-before.json')
-  // If the file is missing or invalid, no rollback is offered.
+  // If the file with the previous settings is missing or invalid, no rollback is offered.
   let remembered: Remembered | null = readJsonFile(file, rememberedSchema)
   let seen = -1
   /** Serializes writes to the settings file. */
@@ -41,7 +44,7 @@ export function trackPreviousSettings(
     if (plan === null || plan.index === seen) return
     seen = plan.index
     const { k3s } = plan.settings
-    // Do not record new settings while their rollout is in progress, because it may still fail.
+    // Do not record new settings while their rollout is in progress, because the rollout may still fail.
     if (k3s === null || plan.before != null) return
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }

@@ -115,7 +115,7 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
   }
 }
 
-/** Tells whether a request lacks the signature that its route needs. The core checks the signature itself. */
+/** Whether a request lacks the operator signature that its route requires. It does not verify a signature. */
 export const isUnsigned = (caller: RemoteCaller, route: Route, request: unknown): boolean =>
   PERMISSIONS[route.may][caller] === 'signed' &&
   !(request instanceof Object && 'operator' in request && request.operator)

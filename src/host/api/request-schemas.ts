@@ -15,7 +15,7 @@ export const processSchema = z
   .regex(/^\d{1,10} \d{1,20}$/, 'must be the ID of a process and its start time')
 
 export const issuerSchema = z.strictObject({
-  /** The user name to record in the history. It is not authenticated: the client can send any name. */
+  /** The user name to record in the cluster's change history. It is not authenticated: the client can send any name. */
   who: z.string().min(1).max(64).default('somebody at the socket'),
   why: z.string().min(1).max(256).nullable().default(null),
 })
@@ -38,14 +38,16 @@ const orderSchema = z.looseObject({
   ...issuerSchema.shape,
   ...overrideSchema.shape,
   operator: signedSchema.nullable().default(null),
-  /** An idempotency key for commands that may be retried: a name, and the plan index at the first attempt. */
+  /**
+   * An idempotency key for commands that may be retried: a name, and the plan's version number at the first attempt.
+   */
   once: z
     .strictObject({ name: z.string().min(1).max(256), index: countSchema })
     .nullable()
     .default(null),
 })
 
-/** Parses a command request, in which the command's arguments and the issuer's fields share one flat object. */
+/** Parses a command request: one flat object with the command's arguments and metadata such as `who` and `why`. */
 export const orderSchemaOf = (verb: Command['verb']) =>
   orderSchema.transform(({ who, why, operator, once, allowUnchecked, ...rest }, context) => {
     const command = commandSchema.safeParse({ ...rest, verb })

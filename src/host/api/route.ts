@@ -1,6 +1,6 @@
 /**
- * Declares API routes. A table of routes gives the client a method for each name, and requires a handler for each.
- * A response with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
+ * Declares API routes. Each route in a route table becomes a client method, and needs a handler in the daemon. A
+ * response with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
 import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
@@ -23,7 +23,7 @@ interface RouteDetails {
   readonly bytesMax?: number
   /** The response contains secrets, and is sent with `Cache-Control: no-store`. */
   readonly isSecret?: true
-  /** A remote client must send this request to a server, because agents cannot handle it. */
+  /** A remote client must send this request to a server node, because agent nodes cannot handle it. */
   readonly needsServer?: true
   /** The request creates state on one member, such as a partial upload, so later requests must go to that member. */
   readonly isFirstStep?: true

@@ -44,7 +44,7 @@ const PIECE_MS = 10 * 60_000
 const UPLOAD_PIECE_ROUTE = {
   request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
   takesBytes: true,
-  // Compression makes incompressible data slightly larger.
+  // Allow extra bytes, because compression makes incompressible data slightly larger.
   bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
   timeoutMs: PIECE_MS,
 } as const
@@ -80,12 +80,12 @@ export const ROUTES = {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
   health: get('/v1/health', 'read', { answer: healthSchema }),
-  /** Returns the features' warnings about the members in `leaving`, a comma-separated list of IDs or names. */
+  /** Returns warnings to show before members leave the cluster. `leaving` is a comma-separated list of IDs or names. */
   departureWarnings: get('/v1/departures/warnings', 'read', {
     request: z.object({ leaving: boundedText(4_096) }),
     answer: z.object({ warnings: z.array(z.string()) }),
   }),
-  /** Checks whether a feature would block a machine from leaving. The check runs again with the actual command. */
+  /** Checks in advance whether a machine may leave the cluster. The command that removes the machine checks again. */
   checkDeparture: post('/v1/departures/check', 'prepare', {
     request: overrideSchema.extend({
       kind: z.enum(DEPARTURE_KINDS),
@@ -103,7 +103,7 @@ export const ROUTES = {
     request: z.object({ level: z.coerce.number<number>().int().default(FIRST_LEVEL) }),
     answer: settingsSchema,
   }),
-  /** Prepares an image for a rollout. */
+  /** Prepares an OS image for a rollout. */
   image: post('/v1/images', 'prepare', {
     request: z.strictObject({
       source: boundedText(1_024),
@@ -132,14 +132,14 @@ export const ROUTES = {
     // Allows for 8 MiB of text plus JSON escaping, which doubles each newline.
     bytesMax: 10 * 1024 ** 2,
   }),
-  /** Finds the surviving members and drafts a recovery. `from` selects the node whose datastore is kept. */
+  /** Proposes a disaster recovery from the surviving members. `from` selects the node whose datastore is kept. */
   survey: post('/v1/survey', 'prepare', {
     request: issuerSchema.extend({ from: boundedText(128).nullable().default(null) }),
     answer: surveySchema,
     needsServer: true,
     isFirstStep: true,
   }),
-  /** Confirms a recovery. `era` is the digest of the new cluster generation that `survey` proposed. */
+  /** Confirms a disaster recovery. The field `era` is the digest of the proposal that the `survey` route returned. */
   recover: post('/v1/recover', 'command', {
     request: z.strictObject({
       era: digestSchema,
@@ -156,7 +156,7 @@ export const ROUTES = {
     isSecret: true,
     needsServer: true,
   }),
-  /** Returns the network token. `token` is null until the first rotation, while the configured token still applies. */
+  /** Returns the rotated network token, or `token: null` if the configured token has never been rotated. */
   networkToken: get('/v1/token', 'token', {
     answer: z.object({ generation: z.number(), token: z.string().nullable() }),
     isSecret: true,
@@ -181,7 +181,7 @@ export const ROUTES = {
     answer: commandAnswerSchema,
   }),
 
-  /** Accepts state that was created on other hardware as this machine's own, for example after moving a disk. */
+  /** Makes this machine accept a state directory that was created on other hardware, for example after a disk swap. */
   adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
   /** Resets this machine: the daemon stops its services, moves its state aside, responds and exits. */
   reset: post('/v1/commands/reset', 'machine', { request: overrideSchema, answer: commandAnswerSchema }),

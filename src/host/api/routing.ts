@@ -157,7 +157,10 @@ const internal: Refusal = {
   hint: 'run `muster logs` to see the cause',
 }
 
-/** Streams items as JSON lines. A failed peer call becomes a 409, or a final error line once the stream has begun. */
+/**
+ * Streams items as JSON lines. If the RPC to another member fails, the response has status 409, or ends with an error
+ * line if streaming has already begun.
+ */
 export async function jsonLines(
   items: AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>,
 ): Promise<Readable | Response> {

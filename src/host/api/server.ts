@@ -1,4 +1,6 @@
-/** Serves the local HTTP API on a Unix socket. Only its file permissions (root, group `muster`) control access. */
+/**
+ * Serves the local HTTP API on a Unix socket. Only the socket's file permissions (root, group `muster`) control access.
+ */
 import { chmodSync, chownSync, lstatSync, unlinkSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { connect } from 'node:net'

@@ -1,6 +1,6 @@
 /**
  * Copies a manifest to a majority of the servers before it is added to the plan. The plan stores only a checksum, so
- * the manifest would otherwise be lost with the server that received it.
+ * the manifest would otherwise be lost if the one server that received it failed.
  */
 
 import * as z from 'zod'
@@ -12,10 +12,13 @@ import { peerCall } from '../net/rpc/call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { TakenFile } from './view.ts'
 
-/** Long enough to copy 8 MiB at 1 Mbit/s, but shorter than the client's timeout. A retry resumes the transfer. */
+/**
+ * The timeout for copying a manifest to other servers. It allows for 8 MiB at 1 Mbit/s, and is shorter than the API
+ * client's timeout. A retry resumes the transfer.
+ */
 const SPREAD_MS = 90_000
 
-/** A server asks another server to fetch and store a manifest. One item confirms that it did. */
+/** The RPC with which a server asks another server to fetch and store a manifest. A response item confirms success. */
 export const STORE_CALL = peerCall({
   about: 'store',
   request: z.object({ name: artefactSchema.shape.name, sha256: artefactSchema.shape.sha256 }),
@@ -30,7 +33,10 @@ interface Servers {
   readonly ask: AskPeer
 }
 
-/** Does nothing on an agent, because servers fetch a manifest from an agent only after it is in the plan. */
+/**
+ * Copies a manifest to a majority of the servers. Does nothing on an agent, because servers fetch a manifest from an
+ * agent only after the manifest is in the plan.
+ */
 export async function spreadManifest(
   { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
   { status: { self, nodes }, ask }: Servers,

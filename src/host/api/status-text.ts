@@ -118,7 +118,7 @@ export function ageText(since: string, now: Date): string {
   return Number.isNaN(at) ? since : durationText(now.getTime() - at)
 }
 
-/** Formats a node's stage. The last known stage of an unreachable node is hidden, because it may be outdated. */
+/** Formats a node's lifecycle stage. It is hidden for an unreachable node, because it may be outdated. */
 export const stageText = ({ alive, stage, inRecovery }: StatusNode): string =>
   inRecovery ? 'in recovery' : stage === null ? '' : alive ? stageWord(stage) : 'unreachable'
 

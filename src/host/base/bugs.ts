@@ -11,7 +11,10 @@ export interface Bugs {
   problems(): HostProblem[]
 }
 
-/** How long a bug is reported after it last occurred. A dashboard bug occurs only while somebody views it. */
+/**
+ * How long a caught exception stays in the status after it last occurred. Some exceptions recur only occasionally, such
+ * as while somebody views the dashboard.
+ */
 export const BUG_SHOWN_MS = 10 * 60_000
 const TEXT_MAX = 300
 

@@ -6,7 +6,7 @@ export interface Clock {
   now(): number
   /** Milliseconds since an arbitrary start. Use this for durations. */
   monotonic(): number
-  /** Rejects if the signal aborts. */
+  /** Waits for `ms` milliseconds. Rejects if the signal aborts. */
   sleep(ms: number, signal?: AbortSignal): Promise<void>
 }
 

@@ -10,17 +10,20 @@ import { coalescedSleep } from './shared-timer.ts'
 
 export interface Controller {
   /**
-   * Runs one pass, and returns the finite delay until the next pass, in milliseconds.
+   * Runs one reconcile pass, and returns the finite delay until the next pass, in milliseconds.
    * @param woken is aborted by `wake` and by `stop`, so that a long pass can end early
    */
   reconcile(woken: AbortSignal): Promise<number>
   /**
    * Handles an error from a pass, and returns the retry delay in milliseconds. Errors after a `wake` are ignored,
-   * because the abort may have caused them. Without this function, any error ends the loop with a rejection.
+   * because `wake` aborts the running pass. Without this function, any error ends the loop with a rejection.
    * @param failures the number of consecutive failures since the last `wake`, starting at 1
    */
   onError?(error: unknown, failures: number): number | Promise<number>
-  /** Sleeps on the shared timer, which is cheaper, may be half a second off, and does not keep the process alive. */
+  /**
+   * If true, the loop sleeps on the daemon's shared timer, which saves CPU wakeups. That timer may be half a second
+   * off, and does not keep the process alive.
+   */
   readonly isCoalesced?: boolean
 }
 
@@ -30,7 +33,7 @@ export class ControllerLoop {
   #failures = 0
   readonly #ended: Promise<void>
 
-  /** The first pass starts asynchronously, after the calling code has finished and the controller has resolved. */
+  /** Starts the loop. The first reconcile pass runs asynchronously, once `controller` has resolved. */
   constructor(controller: Controller | Promise<Controller>) {
     this.#ended = this.#run(controller)
   }
@@ -39,7 +42,7 @@ export class ControllerLoop {
     return this.#stopping.signal
   }
 
-  /** Starts the next pass now. Any number of calls during a pass cause exactly one more pass right after it. */
+  /** Starts the next reconcile pass now. If a pass is running, any number of calls cause exactly one more pass. */
   wake(): void {
     this.#failures = 0
     this.#waking.abort()

@@ -1,6 +1,6 @@
 /**
- * Builds the command line that re-executes muster. `process.execPath` is not enough: in the tarball it may be the
- * dynamic loader of the bundled C library.
+ * Builds the command line that re-executes muster. `process.execPath` is not enough: in the release tarball, that path
+ * may be the dynamic loader of the bundled C library.
  */
 import { readFileSync } from 'node:fs'
 
@@ -9,6 +9,6 @@ export function ownCommandLine(): string[] {
     .split('\0')
     .slice(0, -1)
   const own = words.slice(0, words.length - (process.argv.length - 2))
-  // A bare program name was resolved through our PATH, which the new process may not have.
+  // Replace a bare program name with an absolute path, because the new process may have a different PATH.
   return [node.includes('/') ? node : process.execPath, ...own]
 }

@@ -21,7 +21,7 @@ export class RateLimit {
     return true
   }
 
-  /** Takes tokens even if the balance goes negative. Returns the milliseconds until it is back at zero. */
+  /** Takes tokens even if the balance goes negative. Returns the milliseconds until the balance is back at zero. */
   spend(amount: number, now: number): number {
     this.#fill(now)
     this.#tokens -= amount
@@ -42,7 +42,7 @@ export class RateLimit {
 /** The message rate limit per peer. Joining a rack of machines needs tens per second; a flood sends thousands. */
 export const MESSAGES_PER_SECOND = 500
 const MESSAGES_BURST = 1_000
-/** The bandwidth limit per peer. The burst is large enough for the records of a thousand nodes. */
+/** The bandwidth limit per peer. The burst is large enough for the discovery records of a thousand nodes. */
 const BYTES_PER_SECOND = 8 * 1024 * 1024
 export const BYTES_BURST = 16 * 1024 * 1024
 

@@ -1,45 +1,45 @@
 /**
- * Runs a program to its end, and tells how it went. The caller decides what a failure means to people.
- * Programs that run on, or whose children may keep their output open, are started with execa directly.
+ * Runs a program until it exits, and returns its exit status and output. The caller reports failures to the user. Use
+ * execa directly for long-running programs, and for programs whose children may keep the output pipes open.
  */
 import type { Readable } from 'node:stream'
 import { execa } from 'execa'
 import { explainDenial } from './security-policy.ts'
 
 export interface RunProgramOptions {
-  /** Variables beside those of this process. */
+  /** Environment variables to set in addition to those of this process. */
   readonly env?: Readonly<Record<string, string | undefined>>
-  /** The program gets only `env`, because this process's own variables may hold a secret. */
+  /** If true, the program gets only `env` and does not inherit this process's environment, which may hold secrets. */
   readonly isEnvWhole?: boolean
-  /** Standard input, as text or a stream. Without it the program reads nothing. */
+  /** The program's standard input, which is empty by default. */
   readonly input?: string | Uint8Array | Readable | undefined
   readonly cwd?: string
   /** How standard output is decoded. `latin1` preserves every byte, for file names that are not UTF-8. */
   readonly encoding?: 'utf8' | 'latin1'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
-  /** What ends the program at the timeout or the signal. SIGKILL follows SIGTERM after five seconds. */
+  /** The signal that stops the program on timeout or abort. SIGTERM is followed by SIGKILL after five seconds. */
   readonly killSignal?: 'SIGINT' | 'SIGTERM' | 'SIGKILL'
   /** Also kills the program's children, such as the commands of a shell pipeline. */
   readonly killDescendants?: boolean
 }
 
 export interface ProgramOutcome {
-  /** It ran, and exited with 0. */
+  /** Whether the program ran and exited with code 0. */
   readonly ok: boolean
-  /** Null if it did not start, or a signal ended it. */
+  /** The exit code, or null if the program did not start or was killed by a signal. */
   readonly exitCode: number | null
-  /** Both lack their last line break. */
+  /** The program's output. The final newline is stripped from both `stdout` and `stderr`. */
   readonly stdout: string
   readonly stderr: string
   readonly isTimedOut: boolean
-  /** The system's reason if it did not start, such as ENOENT or EACCES. */
+  /** The error code if the program could not be started, such as ENOENT or EACCES. */
   readonly errno: string | null
-  /** Why it failed, for people: its standard error, or else how it ended. Empty if it did not fail. */
+  /** An error message for users: the program's standard error, or else how the program ended. Empty on success. */
   readonly why: string
 }
 
-/** Never rejects because the program is missing, fails or hangs. */
+/** Runs a program until it exits. A missing, failing or hanging program is reported in the result, not thrown. */
 export async function runProgram(
   program: string,
   args: readonly string[],

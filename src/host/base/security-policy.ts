@@ -21,7 +21,7 @@ const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
 export function likelyDenial(program: string, error: string, read = readOrNull): PolicyDenial | null {
   const isAccessDenied = /Permission denied|EACCES/.test(error)
   if (!isAccessDenied && !error.includes('Operation not permitted')) return null
-  // For users other than root, ordinary file permissions are the more likely cause.
+  // Blame AppArmor or SELinux only if running as root. For other users, file permissions are the more likely cause.
   if (!/^Uid:\t\d+\t0\t/m.test(read('/proc/self/status') ?? '')) return null
   if (read('/sys/fs/selinux/enforce') === '1') return isAccessDenied ? SELINUX : null
   if (read('/sys/module/apparmor/parameters/enabled') !== 'Y') return null
@@ -29,7 +29,7 @@ export function likelyDenial(program: string, error: string, read = readOrNull):
   const profiles = read('/sys/kernel/security/apparmor/profiles')?.split('\n')
   if (profiles?.includes(`${name} (enforce)`)) return APPARMOR
   const isMusterConfined = read('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
-  // A container cannot list the host's profiles, but they still attach to its programs.
+  // A container cannot list the host's AppArmor profiles, but those profiles still confine programs in the container.
   const mayBeConfined = profiles === undefined && UPSTREAM_PROFILES.includes(name)
   return isAccessDenied && (isMusterConfined || mayBeConfined) ? APPARMOR : null
 }

@@ -41,7 +41,7 @@ export const pollEvery = (everyMs: number, take: () => void): (() => void) =>
 
 function add(poll: Poll): () => void {
   polls.add(poll)
-  // unref: the daemon's sockets keep the process alive.
+  // The timer need not keep the process alive, because the daemon's sockets do.
   timer ??= setTimeout(round, ROUND_MS).unref()
   return () => {
     polls.delete(poll)

@@ -26,7 +26,10 @@ import type { DaemonContext } from './context.ts'
 import type { Parts } from './parts.ts'
 import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
-/** Returns the Unix socket server. The caller closes it last, because it must still respond to `muster reset`. */
+/**
+ * Starts the API servers, and returns the Unix socket server. The caller must close that server last, because the
+ * response to `muster reset` is sent after the other components have stopped.
+ */
 export async function openApi(base: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
   const { config, identity, log, opened } = base
   const answering = {

@@ -49,7 +49,10 @@ export interface DaemonContext extends DaemonOptions {
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
-  /** The token in the configuration files. `config.token` can differ, because a factory reset keeps a rotated token. */
+  /**
+   * The network token in the configuration files. It differs from `config.token` if the token was rotated and this
+   * machine kept the new token across a factory reset.
+   */
   readonly configuredToken: Token
   readonly redactor: FactRedactor
   readonly bugs: Bugs
@@ -60,7 +63,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly cluster: ClusterSettings
   /** The peer RPC client. `ask` is null until `startPeerCalls` has run. */
   readonly members: { ask: AskPeer | null }
-  /** Empty until the core has started. */
+  /** The running features. The list is empty until the core state machine has started. */
   readonly features: Feature[]
   readonly problems: (() => readonly HostProblem[])[]
   readonly opened: AsyncDisposableStack

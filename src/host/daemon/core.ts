@@ -37,7 +37,7 @@ export interface Core {
 
 type FirstChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
 
-/** A new machine runs the preflight checks before its core starts. A member runs them later, to restart quickly. */
+/** Runs the preflight checks during startup on a new machine. A cluster member defers them, to restart quickly. */
 export async function runFirstChecks({
   config,
   cluster,
@@ -129,7 +129,7 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // Ignore write errors here. Saving the core's state fails on the same disk, and the driver reports that.
+    // Ignore write errors, because saving the node's state to the same disk will also fail and be reported.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
     keepSilence: (silence) => void keepSilence(stateDirectory, silence).catch(() => undefined),
     problems: () => [

@@ -13,7 +13,7 @@ export interface Daemon {
   stop(ending: DaemonExit): Promise<void>
 }
 
-/** The stop timeout allows for handing over the shared address and finishing a write. Most stops take under 1 s. */
+/** The daemon's stop timeout. It allows for handing the virtual IP to another server and finishing a disk write. */
 export const STOP_MS = 6_000
 /** The stop timeout after Ctrl-C is longer, because Ctrl-C also stops the datastore. */
 const INTERRUPTED_MS = KUBERNETES_END_GRACE_MS + STOP_MS
@@ -36,7 +36,8 @@ export async function runUntilEnded(
   log.write('info', 'daemon.ending', { how: ending })
   const limitMs = ending === 'interrupted' ? INTERRUPTED_MS : STOP_MS
   const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
-  // An incomplete stop counts as a failure only after Ctrl-C. After a reset, exit code 1 would make systemd restart us.
+  // A failure to stop all components yields exit code 1 only after Ctrl-C. After `muster reset`, that exit code would
+  // make systemd restart the daemon.
   return ending === 'failed' || (ending === 'interrupted' && !isClosed) ? 1 : 0
 }
 

@@ -29,7 +29,7 @@ import type { OfferOptions } from '../os/sources/image-offer.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 
-/** The services that a feature receives at startup. The core is already running, and the network opens afterwards. */
+/** The services that a feature receives. Features start after the core state machine and before the libp2p network. */
 export interface FeatureContext
   extends LocalControlPlane,
     PeerClient,
@@ -50,9 +50,9 @@ export interface FeatureContext
   readonly onBug: OnBug
   /** The CA file and proxies for connections that leave the cluster. */
   readonly origin: OriginOptions
-  /** The plan's settings, or the configured settings before there is a plan. */
+  /** Returns the cluster settings from the plan, or from the local configuration if this machine has no plan yet. */
   settings(): ClusterSettings
-  /** The plan's members, including this machine. Empty before there is a plan. */
+  /** Returns the cluster's members, including this machine. The list is empty until this machine has a plan. */
   members(): readonly ClusterMember[]
   withoutSecrets(text: string): string
 }
@@ -63,10 +63,13 @@ export interface Feature extends FeatureHooks {
   problems?(): readonly HostProblem[]
   readonly routes?: readonly BoundRoute[]
   readonly peerCalls?: readonly PeerCallHandler[]
-  /** Gives access to raw streams, for file transfers. Requests belong in `peerCalls`. */
+  /** Gives the feature raw libp2p streams, for file transfers. For ordinary RPCs, use `peerCalls` instead. */
   join?(network: Network): Promise<void>
   metrics?(): readonly FeatureGauge[]
-  /** Returns why a machine must not leave or reboot now, or null. Only this machine is asked about its own reboot. */
+  /**
+   * Returns why a machine must not leave the cluster or reboot now, or null if it may. For a reboot, this hook is
+   * called only on the machine that would reboot.
+   */
   veto?(disruption: Disruption, signal: AbortSignal): Promise<Veto | null>
 }
 
@@ -82,7 +85,7 @@ interface FeatureHooks {
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Runs before a rollout changes its first server. */
   beforeRollout?(rollout: string): Promise<void>
-  /** Throws a SlotError to reject a system image before it is staged. */
+  /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
   /** The k3s binaries that need no download, newest first. */
   bundledK3s?(): readonly {

@@ -111,7 +111,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   })
   opened.defer(() => manifests.stop())
   base.problems.push(() => manifests.problems())
-  // Put the locally configured manifests into the content store, from which the servers download them.
+  // Add the locally configured manifests to the files that this machine serves, so that the servers can fetch them.
   for (const { name, text } of config.manifests)
     await content.adoptText(name, text).catch((error: unknown) => {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
@@ -298,12 +298,13 @@ export interface Parts extends MeshParts, FileParts, SystemParts {
   readonly driver: CoreDriver
 }
 
-/** Starts the built-in controllers that need a running core. */
+/** Starts the built-in controllers that need the core state machine to be running. */
 export function startControllers(base: DaemonContext, { distribution, rebooters, names }: Parts): void {
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // The leader publishes machine names to the pods' DNS, so this runs even if the names are disabled on this machine.
+  // Start this controller even if machine names are disabled locally, because this machine may become the leader, which
+  // publishes the names to the cluster DNS.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

@@ -67,7 +67,7 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   return peers
 }
 
-/** The calls for logs, health and support archives. Secrets are removed from the responses. */
+/** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
 function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Parts): PeerCallHandler[] {
   const { config, core, features } = base
   const secrets = async (): Promise<string[]> => [

@@ -8,7 +8,7 @@ export function nameProcess(): void {
   try {
     writeFileSync('/proc/self/comm', 'muster')
   } catch {
-    // The name does not matter without /proc, because `ps` does not work then.
+    // Ignore the error. Without /proc, `ps` does not work, so the process name does not matter.
   }
 }
 

@@ -4,7 +4,9 @@ import type { Log } from '../base/log/log.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import type { DaemonExit } from './ending.ts'
 
-/** A second Ctrl-C exits immediately, except within this time, because npx and shells forward a duplicate SIGINT. */
+/**
+ * A second SIGINT within this time is ignored, because npx and shells forward duplicates. A later one exits at once.
+ */
 const DUPLICATE_SIGINT_MS = 1_000
 
 /**

@@ -1,4 +1,4 @@
-/** Collects the features' vetoes before a machine leaves or reboots, for the CLI, API, dashboard and rollouts. */
+/** Asks each feature whether it objects to a machine leaving the cluster or rebooting. */
 
 import { aborted } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
@@ -11,10 +11,13 @@ import { DrainError } from '../distribution/node-drainer.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { Feature } from './feature.ts'
 
-/** The timeout for all veto checks. It is half of the API client's timeout for a command. */
+/** The timeout for checking whether a machine may leave the cluster. It is half of the API client's command timeout. */
 const DEPARTURE_CHECK_MS = 60_000
 
-/** Asks all features for vetoes. A feature that throws or times out yields a veto with `isUnknown` set. */
+/**
+ * Collects the features' objections to a machine leaving or rebooting. A feature that throws or times out counts as
+ * objecting, with `isUnknown` set.
+ */
 async function collectVetoes(
   features: readonly Feature[],
   disruption: Disruption,
@@ -33,7 +36,7 @@ async function collectVetoes(
   return (await Promise.all(vetoes)).flat()
 }
 
-/** Returns null if the machine may leave. */
+/** Returns why a machine must not leave the cluster, or null if it may. */
 export const refusalToLeave = async (
   features: readonly Feature[],
   departure: Disruption,
@@ -44,7 +47,10 @@ export const refusalToLeave = async (
     allowUnchecked,
   )
 
-/** @throws DrainError if this machine must stay up */
+/**
+ * Checks whether this machine may reboot now.
+ * @throws DrainError if a feature vetoes the reboot
+ */
 export async function requireRebootAllowed(
   features: readonly Feature[],
   node: NodeId,
@@ -55,7 +61,7 @@ export async function requireRebootAllowed(
   if (veto !== undefined) throw new DrainError(veto.message, veto.hint)
 }
 
-/** Sends a cluster command through the features' vetoes and `aroundCommand` hooks. */
+/** Submits a cluster command, after giving the features a chance to veto it or to wrap it with `aroundCommand`. */
 export async function sendThroughFeatures(
   features: readonly Feature[],
   driver: Pick<CoreDriver, 'targetsOf' | 'command'>,

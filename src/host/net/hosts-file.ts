@@ -27,23 +27,26 @@ export function withNames(text: string, interfaceName: string, names: readonly M
   return `${others}${gap}${names.map(({ name, address }) => `${address} ${name} # ${interfaceName}\n`).join('')}`
 }
 
-/** Whether muster wrote this line for the interface. Ignores spacing, which cloud-init and Puppet change. */
+/**
+ * Whether muster wrote this hosts file line for the mesh interface. Ignores spacing, which cloud-init and Puppet
+ * change.
+ */
 function isManagedLine(interfaceName: string, line: string): boolean {
   const [entry = '', ...comment] = line.split('#')
   return comment.join('#').trim() === interfaceName && entry.trimEnd().endsWith('.muster')
 }
 
-/** The maximum number of write attempts when other programs modify the file. The next poll tries again. */
+/** How often a write to the hosts file is attempted, per update, if other programs keep modifying the file. */
 const TRIES_MAX = 5
 
-/** Another program wrote the file since we read it, as cloud-init does at boot. */
+/** Another program wrote the hosts file since muster read it, as cloud-init does at boot. */
 class ChangedError extends Error {
   constructor(path: string) {
     super(`another program keeps writing ${path}`)
   }
 }
 
-/** Updates muster's lines in the hosts file without losing concurrent edits. Returns whether it changed. */
+/** Updates muster's lines in the hosts file without losing concurrent edits. Returns whether the file changed. */
 export async function writeHostNames(
   path: string,
   interfaceName: string,
@@ -78,7 +81,7 @@ async function tryWrite(path: string, interfaceName: string, names: readonly Mes
   try {
     await replaceAtomically(target, `.hosts.${interfaceName}`, wanted, assertUnchanged)
   } catch (error) {
-    // In a container the file is a mount, which cannot be replaced.
+    // In a container the hosts file is a bind mount and cannot be replaced, so overwrite it in place instead.
     if (!['EBUSY', 'EROFS'].includes(errorCode(error) ?? '')) throw error
     await assertUnchanged()
     await overwrite(target, wanted)
@@ -107,7 +110,7 @@ async function replaceAtomically(
 ): Promise<void> {
   const temporary = join(dirname(path), name)
   try {
-    // A copy keeps owner, mode and SELinux label. Without `cp` the file gets the defaults.
+    // Start from a copy to preserve the owner, mode and SELinux label. If `cp` fails, the new file gets the defaults.
     await execa('cp', ['-a', path, temporary], { reject: false, stdio: 'ignore' })
     await writeFile(temporary, text, { encoding: ENCODING, mode: 0o644, flush: true })
     await assertUnchanged()
@@ -119,7 +122,7 @@ async function replaceAtomically(
   await syncDirectory(dirname(path))
 }
 
-/** Overwrites the file in place and truncates afterwards, so that readers never miss the non-muster lines. */
+/** Overwrites the hosts file in place. It truncates only after writing, so that readers never see an empty file. */
 async function overwrite(path: string, text: string): Promise<void> {
   await using file = await open(path, 'r+')
   const bytes = Buffer.from(text, ENCODING)

@@ -1,4 +1,6 @@
-/** Tests whether packets reach a machine. A refusal from its kernel proves it; no reply suggests a firewall. */
+/**
+ * Tests whether packets reach a machine. Even a refused connection proves that they do. No reply suggests a firewall.
+ */
 import { createSocket } from 'node:dgram'
 import { createConnection } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,6 +1,6 @@
 /**
- * Runs the event loop that feeds events to the pure core and performs the resulting effects. Each batch of events saves
- * the newest state once, and messages and other effects follow only after fsync.
+ * Runs the loop that feeds events to the core state machine and performs the resulting effects. The state is saved once
+ * per batch of events. Effects, such as sending messages, are performed only after that save has been fsynced.
  */
 
 import { performance } from 'node:perf_hooks'
@@ -82,9 +82,11 @@ export interface CoreHost {
   shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
-  /** Starts this machine's step of `muster run --all`. Null means that the step is over. */
+  /**
+   * Starts the command of a `muster run --all` rollout on this machine. Null means that this machine's step is over.
+   */
   orderGuardedCommand(order: GuardedCommandOrder | null): void
-  /** Watches a guarded command's process, and reports to the core when it has exited. */
+  /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
   keepSigns(signs: HardwareIds): void
@@ -94,12 +96,12 @@ export interface CoreHost {
   shun(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
   renewNetwork(made: Omit<NetworkSecret, 'kind'>): void
-  /** Returns the host's problems that the core does not already know about. */
+  /** Returns the host's problems that the core state machine does not already know about. */
   problems(): readonly HostProblem[]
   readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
   readonly bugs: Bugs
-  /** Called on an unexpected exception. The core's state can no longer be trusted, so the process must exit. */
+  /** Called on an unexpected exception. The in-memory state can no longer be trusted, so the process must exit. */
   failed(error: unknown): void
 }
 
@@ -108,19 +110,24 @@ export interface CoreDriver {
   receive(from: NodeId, bytes: Uint8Array): void
   status(): StatusDocument
   history(): HistoryEntry[]
-  /** Returns the settings as operators wrote them. `before` has the k3s or k0s settings that a rollout replaces. */
+  /**
+   * Returns the cluster settings as operators wrote them. During a rollout, `before` has the old k3s or k0s settings.
+   */
   settings(): {
     readonly index: number
     readonly settings: ClusterSettings
     readonly before: KubernetesSettings | null
   } | null
-  /** Returns the newest certified plan. */
+  /** Returns the newest cluster plan that has a certificate proving that it was committed. */
   plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
   clusterMembers(): readonly ClusterMember[]
-  /** Whether the node is in the plan. This must be cheap, because it runs for every chunk of a download. */
+  /** Whether the node is a cluster member. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
-  /** Only servers may fetch manifests: they can contain Secrets, and anyone with the token can become an agent. */
+  /**
+   * Whether a node may download manifests. Only servers may, because manifests can contain Secrets and anyone with the
+   * network token can become an agent.
+   */
   mayHaveManifests(id: NodeId): boolean
   /** Returns the machines that a command's arguments name, or none if any name is unknown. */
   targetsOf(command: Command): readonly NodeId[]
@@ -129,11 +136,11 @@ export interface CoreDriver {
   beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer>
   /** Prepares disaster recovery: finds the surviving machines and proposes a new cluster generation. */
   survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
-  /** Accepts the new cluster generation (`era`) that `survey` proposed. */
+  /** Confirms the disaster recovery that `survey` proposed. `era` is the digest of the proposed cluster generation. */
   recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
-  /** Returns the plan's reset marker for this node, or null unless an operator removed it for a factory reset. */
+  /** Returns an identifier of the factory reset if an operator removed this node in order to reset it, or else null. */
   resetMark(): string | null
   era(): GenerationRoot | null
   stop(): Promise<void>
@@ -147,10 +154,10 @@ export interface CommandIssuer {
   readonly once?: IdempotencyKey
 }
 
-/** Describes a guarded command that is ready to start under the disruption lock. */
+/** Describes a `muster run` command that is ready to start under the disruption lock. */
 export interface GuardedCommandBegin {
   readonly attempt: number
-  /** PID and start time (guarded-commands/process-identity.ts). */
+  /** Identifies the command's process by its PID and start time. */
   readonly process: string
   readonly reboots: boolean
 }
@@ -159,7 +166,7 @@ export interface GuardedCommandBegin {
 const SLEEP_MAX_MS = 60_000
 /** How long a status document is cached. */
 const STATUS_CACHE_MS = 50
-/** A timer this late means that the process was suspended or busy. */
+/** A timer that fires this many milliseconds late indicates that the process was suspended or busy. */
 const LATE_MS = 100
 /** The timeout for leaving the cluster, enough for one round trip and two disk writes even on slow SD cards. */
 const LEAVE_MS = 5_000
@@ -188,15 +195,15 @@ const clock = (): Millis => millis(Math.round(performance.now()))
 const CLOCK_SET_MS = 1_000
 
 /**
- * Updates the wall clock offset after a clock step. A machine without an RTC battery gets the time from the network,
- * and anything that began before that would otherwise appear to have lasted for years.
+ * Updates the offset between the monotonic and the wall clock after the wall clock has jumped. Otherwise, on a machine
+ * without an RTC battery, events from before the first time sync would appear to be years old.
  */
 function noteWallClock(state: NodeState): void {
   const wallOffsetMs = Date.now() - clock()
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-/** Builds the status document. Caught bugs are appended last, because building the status may trigger one. */
+/** Builds the status document. Caught exceptions are added last, because building the document may itself throw one. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })
@@ -209,7 +216,7 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
   const first = start(crypto, clock(), given)
   const { state } = first
-  // Apply a rotated token synchronously, because the host opens the network next and must not use the old token.
+  // Apply a rotated token synchronously, because the daemon opens the network next and must not use the old token.
   for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
   const queue: Event[] = []
   const asked = new Map<string, (answer: CommandAnswer) => void>()
@@ -235,7 +242,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   }
 
   const handle = (event: Event): void => {
-    // While saving fails, no events are processed. Drop messages to bound the queue; their senders retransmit.
+    // Drop incoming messages while the state cannot be saved, because no events are processed then and the queue would
+    // grow without limit. The senders retransmit.
     if (storeProblem !== null && event.kind === 'message') return
     if (storeProblem !== null) dropSuperseded(queue, event)
     queue.push(event)
@@ -504,7 +512,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   }
 }
 
-/** Starts a driver for a node that lost its state (rule 2). It serves status, refuses commands and writes nothing. */
+/**
+ * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2). The
+ * driver serves the status and refuses commands.
+ */
 export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), given)
   const refused = given.damaged ?? { message: STOPPED.message, hint: '' }

@@ -1,4 +1,4 @@
-/** Gives components that start before the core access to it, and queues their events until it has started. */
+/** Gives access to the core state machine to components that start before it, and queues their events until it runs. */
 
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { Event } from '../../core/events.ts'

@@ -11,7 +11,7 @@ import type { Event } from '../../core/events.ts'
 /** The retry interval for saving the state, so that the daemon resumes soon after an operator frees space. */
 const SAVE_RETRY_MS = 1_000
 
-/** Resolves when the state is on the disk, or the daemon stops. */
+/** Saves the node's state, retrying until the save succeeds or the daemon stops. */
 export async function saveUntilDone(
   save: () => Promise<void>,
   isRunning: () => boolean,
@@ -28,7 +28,10 @@ export async function saveUntilDone(
   }
 }
 
-/** Builds the error for commands during a disk failure. A queued command could run unexpectedly weeks later. */
+/**
+ * Builds the error that refuses a command while the disk cannot be written. Commands are not queued, because they could
+ * then run unexpectedly weeks later.
+ */
 export const refusalWhileDiskFull = ({
   message,
   hint,
@@ -44,7 +47,7 @@ export function dropSuperseded(queue: Event[], newer: Event): void {
   if (at >= 0) queue.splice(at, 1)
 }
 
-/** Returns a key under which only the latest event matters, or null if every event of this kind must be kept. */
+/** Returns a deduplication key: an event supersedes queued events with the same key. Null means never supersede. */
 function subjectOf(event: Event): string | null {
   switch (event.kind) {
     case 'connected':

@@ -1,4 +1,7 @@
-/** Detects a state directory that a reboot would erase. Such a node must not bootstrap, vote or join (rule 2). */
+/**
+ * Detects a state directory that a reboot would erase. A node with such a directory must not bootstrap, vote or join
+ * (rule 2).
+ */
 import { existsSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { mountOf, parseMountInfo } from '../base/files/mounts.ts'
@@ -24,7 +27,7 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
   if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? ''))
     return `${mount.point} is the overlay of a live system`
   const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
-  // A container cannot see its overlay's upper directory. Assume that the host stores it persistently.
+  // In a container, the upper directory of the overlay file system is not visible, so assume that it is persistent.
   return upper !== null && upper.point !== '/' && VOLATILE.has(upper.type)
     ? `${mount.point} is an overlay whose changes are kept in a ${upper.type}`
     : null

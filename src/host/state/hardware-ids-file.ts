@@ -9,7 +9,9 @@ import { readJsonFile } from '../base/files/json.ts'
 
 const FILE = 'machine.json'
 
-/** Returns the stored hardware IDs. If the file is missing or damaged, returns null and the check is skipped. */
+/**
+ * Returns the stored hardware IDs, or null if the file is missing or damaged. Null skips the check for a moved disk.
+ */
 export function readHardwareIds(directory: string): HardwareIds | null {
   return readJsonFile(join(directory, FILE), hardwareIdsSchema)
 }

@@ -74,6 +74,6 @@ function writeHolder(fd: number): void {
     ftruncateSync(fd)
     writeSync(fd, `${process.pid}\n`, 0)
   } catch {
-    // The disk is probably full. The lock works without the PID.
+    // Ignore a failure to write the PID, as on a full disk, because the lock works without it.
   }
 }

@@ -18,7 +18,9 @@ export const REJOIN_FILE = 'oem/muster-rejoin'
 const IN_STATE = 'rejoin'
 
 const rejoinSchema = z.object({
-  /** The hash of the configured token. If an operator has since configured another token, the new one wins. */
+  /**
+   * The hash of the token that was configured when this file was written. If that token changes, the file is ignored.
+   */
   insteadOf: z.string(),
   token: z.string(),
 })

@@ -32,7 +32,7 @@ export async function resetDirectory(
     const moved = await contentOf(directory)
     for (const name of moved) {
       await rename(join(directory, name), join(aside, name))
-      // fsync each move, so that they reach the disk in this order too.
+      // Fsync after each move, so that the moves reach the disk in the same order.
       await syncDirectory(aside)
       await syncDirectory(directory)
     }
@@ -47,8 +47,8 @@ export async function resetDirectory(
 const ASIDE = 'aside-'
 
 /**
- * The state file is moved first, then the identity, then the rest. After a crash at any point, the leftover identity or
- * datastore blocks the node, so it cannot run half reset.
+ * A reset moves the state file first, then the identity, then the rest. If the reset is interrupted, the daemon finds
+ * an identity or datastore without a state file, and refuses to take part in the cluster.
  */
 const ORDER = [STATE_FILE, IDENTITY_FILE]
 

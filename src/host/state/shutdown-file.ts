@@ -1,6 +1,6 @@
 /**
- * Stores the last cluster shutdown. The record is separate from the core's state, because a machine must power off on
- * time even while the core is blocked by a full disk.
+ * Stores the record of the last `muster shutdown`. The record is not part of the main state file, because a machine
+ * must power off on time even while a full disk blocks saving that file.
  */
 import { uptime } from 'node:os'
 import { join } from 'node:path'

@@ -9,7 +9,7 @@ import { readJsonFile } from '../base/files/json.ts'
 
 const FILE = 'silence.json'
 
-/** Returns the stored durations. If the file is missing or damaged, returns null and counting restarts. */
+/** Returns how long each node had been unreachable, or null if the file is missing or damaged. */
 export function readSilence(directory: string): KeptSilence | null {
   return readJsonFile(join(directory, FILE), keptSilenceSchema)
 }

@@ -1,7 +1,7 @@
 /**
  * Defines the format of the `state` file. Version 1 (commit 0536c11, see test/fixtures) holds plans of the first format
- * level. For later levels the file version equals the level, so that an older muster stops and leaves the file
- * untouched instead of moving it aside as damaged.
+ * level. For later format levels, the file version equals the level. An older muster therefore recognises the file as
+ * too new, and stops instead of treating it as damaged.
  */
 
 import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'

@@ -50,7 +50,7 @@ export interface StateStore<T> {
   readonly directory: string
   /** Returns the state as it was when the store was opened. */
   load(): LoadedState<T>
-  /** Saves in call order. After a StoreError the disk has the old or the new value, and the caller must retry. */
+  /** Saves the state, in call order. After a StoreError the disk has the old or the new value, so retry the save. */
   save(value: T): Promise<void>
   close(): Promise<void>
 }

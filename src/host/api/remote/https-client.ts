@@ -35,22 +35,28 @@ export interface ClusterAccess {
 
 /** The TCP connect timeout, for addresses that drop packets without responding. */
 const CONNECT_MS = 5_000
-/** The TLS handshake timeout. It matches the server's, and allows for a member that is busy starting up. */
+/** The TLS handshake timeout. It equals the server's timeout, and allows for a member that is busy starting up. */
 const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
 /** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
-/** The connection rate is just below the server's limit. The burst is half, so two commands can run at once. */
+/**
+ * The client's connection rate, which is just below the server's limit. The burst is half of the server's burst limit,
+ * so that two CLI commands can run at once.
+ */
 const CONNECTIONS_PER_SECOND = 30
 const CONNECTIONS_BURST = 128
-/** Attempts to reach one specific member through a load balancer. With five servers, all fail 1% of the time. */
+/**
+ * How many connections are tried to reach one specific member through a load balancer. With five servers, the chance
+ * that no attempt reaches that member is 1%.
+ */
 const SAME_MEMBER_ATTEMPTS = 20
 
 interface BoundMember {
   readonly id: NodeId
-  /** The address at which the member was reached. A load balancer or DNS name may also route it to other members. */
+  /** The address at which the member was reached. If it is a load balancer or DNS name, it may also lead to others. */
   readonly address: string
 }
 
@@ -217,8 +223,8 @@ function connectTls(
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: it has another kind of key')
-      // An unknown key at the shared address is not reported as an attack. Many sites use the same private address, so
-      // another site's cluster may be responding.
+      // Do not report an unknown TLS key at the cluster's virtual IP as an attack, because many sites use the same
+      // private address and another site's cluster may be responding.
       if (!isMember(id))
         return fail(`answers as ${id}, which is not a known member`, address.isShared ? null : 'stranger')
       if (bound !== null && id !== bound.id) return fail('is not the member that was asked before', 'another')

@@ -20,13 +20,13 @@ import type { KeyCredentials } from './certificate.ts'
 export interface RemoteSettings {
   /** The TCP port. 0 disables the remote API. */
   readonly port: number
-  /** The IPs to listen on. The shared address is added automatically if it is on the same network interface. */
+  /** The IPs to listen on. The cluster's virtual IP is added if it shares a network interface with one of these IPs. */
   readonly listen: readonly string[]
 }
 
 export interface RemoteOptions extends RouteOptions, RemoteSettings {
   readonly credentials: KeyCredentials
-  /** Override the TLS handshake timeout, and the idle timeout until the first request is complete. */
+  /** Optional overrides for the TLS handshake timeout and for the idle timeout before the first complete request. */
   readonly handshakeMs?: number
   readonly firstRequestMs?: number
   readonly log: WriteLog
@@ -44,7 +44,7 @@ const CONNECTIONS_BURST = 256
 /** The maximum number of unauthenticated connections, per client IP and in total. */
 const HANDSHAKES_PER_IP = 64
 const HANDSHAKES_MAX = 256
-/** The connection limit per client key. `muster events --all --follow` opens one connection per machine. */
+/** The connection limit per client key. It is high because `muster events --all --follow` connects once per machine. */
 const CONNECTIONS_PER_KEY = 256
 /** The TLS handshake timeout, which matches the client's timeout in https-client.ts. */
 const HANDSHAKE_MS = 15_000
@@ -53,7 +53,7 @@ const KEEP_ALIVE_MS = 15_000
 const FIRST_REQUEST_MS = 10_000
 /** How long a rejected connection stays open, so that the client can receive the error response. */
 const REJECTION_MS = 1_000
-/** How often to check whether a connected client's key was removed, or the shared address has moved. */
+/** How often to check whether a connected client's key was removed, or the cluster's virtual IP has moved. */
 const RECHECK_MS = 500
 
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
@@ -150,9 +150,9 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
       log('info', 'remote.opened', { address, port })
     })
     server.once('error', ({ code, message }: NodeJS.ErrnoException) => {
-      // The machine has no IPv6.
+      // Ignore a failure to listen on `::` if the machine has no IPv6.
       if (address === '::' && (code === 'EAFNOSUPPORT' || code === 'EADDRNOTAVAIL')) return
-      // Failing to bind the shared address is expected while another server holds that address.
+      // Failing to bind the cluster's virtual IP is expected while another server holds that address.
       const isAway = address === sharedAddress() && code === 'EADDRNOTAVAIL'
       if (isAway) listenErrors.delete(address)
       else listenErrors.set(address, code ?? message)
@@ -195,7 +195,10 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   }
 }
 
-/** Checks whether `address` shares a network interface with one of `others`, and still needs its own listener. */
+/**
+ * Whether `address` is on the same network interface as one of the listen addresses in `others`, and is not already
+ * covered by one of them.
+ */
 function isBesideOneOf(others: readonly string[], address: string): boolean {
   if (others.includes(address) || others.includes(isIPv6(address) ? '::' : '0.0.0.0')) return false
   return Object.values(networkInterfaces()).some((addresses = []) => {

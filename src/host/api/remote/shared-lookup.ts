@@ -1,13 +1,17 @@
 /**
- * Shares one DNS lookup among concurrent connections to the same host. Node runs only two lookups at a time, and the
- * name of a powered-off machine can take ten seconds, so duplicates would block the lookups of healthy members.
+ * Shares one DNS lookup among concurrent connections to the same host. Node runs only two lookups at a time, and
+ * resolving a powered-off machine's name can take ten seconds, so duplicates would block the lookups of healthy
+ * members.
  */
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import type { LookupFunction } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** A slower lookup falls back to the cached addresses. The TLS key check detects a stale address. */
+/**
+ * If a DNS lookup takes longer than this, the cached addresses are used. That is safe, because the TLS key check
+ * rejects a stale address that now belongs to another machine.
+ */
 const CACHE_FALLBACK_MS = 1_000
 
 type Resolve = (name: string, hints: number) => Promise<LookupAddress[]>

@@ -7,11 +7,11 @@ import { type FileHandle, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** A tmpfs, so files can be created even when the disk is full. */
+/** This directory is a tmpfs, so files can be created in it even when the disk is full. */
 const MEMORY = '/dev/shm'
 
 export async function anonymousFile(text = ''): Promise<FileHandle> {
-  // /dev/shm is missing or read-only in some containers.
+  // Fall back to the temporary directory, because /dev/shm is missing or read-only in some containers.
   const file = await openIn(MEMORY).catch(() => openIn(tmpdir()))
   const bytes = Buffer.from(text)
   // A positional write leaves the file offset at 0, where the child process starts reading.
@@ -21,7 +21,7 @@ export async function anonymousFile(text = ''): Promise<FileHandle> {
 
 async function openIn(directory: string): Promise<FileHandle> {
   const path = join(directory, `muster-${randomUUID()}`)
-  // Append mode: a reopened descriptor starts at offset 0, and must not overwrite.
+  // Use append mode, so that writes do not overwrite what a child process wrote after reopening the file.
   const file = await open(path, 'ax+', 0o600)
   await rm(path)
   return file

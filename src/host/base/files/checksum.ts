@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 
-/** Large reads need fewer event loop iterations. */
+/** Files are read in large chunks to reduce the number of event loop iterations. */
 const CHUNK_BYTES = 1024 * 1024
 
 export async function sha256Of(path: string, signal?: AbortSignal): Promise<string> {

@@ -80,8 +80,8 @@ export async function syncTree(path: string): Promise<void> {
 }
 
 /**
- * `mkdir -p`, one level at a time: Node's recursive mkdir loops for ever where the kernel reports a missing
- * directory that cannot be created, as in /proc.
+ * Creates a directory and its parents one level at a time. Node's recursive mkdir is avoided, because it loops for ever
+ * if creating a directory keeps failing with ENOENT, as in /proc.
  */
 export async function makeDirectoryDurably(path: string, mode = 0o700): Promise<void> {
   if (await isDirectory(path)) return

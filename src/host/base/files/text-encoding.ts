@@ -29,7 +29,10 @@ function plainText(text: string): string {
     .replaceAll('\uFEFF', '')
 }
 
-/** Detects the encoding. Our input starts with ASCII, so even without a BOM a zero byte indicates UTF-16. */
+/**
+ * Detects a text's encoding. muster's input files start with an ASCII character, so a zero in the first two bytes
+ * indicates UTF-16 even without a byte-order mark.
+ */
 function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return 'utf-16le'
   if ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0)) return 'utf-16be'

@@ -31,12 +31,15 @@ export class OutputLog {
     return openSync(this.path, 'a', 0o600)
   }
 
-  /** Returns the file size, which is the offset at which the output of the next run will begin. */
+  /** Returns the file size, which is the offset at which the output of the process's next run will begin. */
   size(): number {
     return statSync(this.path, { throwIfNoEntry: false })?.size ?? 0
   }
 
-  /** Copies the end of an oversized log to `PATH.1`, then truncates in place because the child has it open. */
+  /**
+   * Copies the end of an oversized log to `PATH.1`, and truncates the log. Renaming would not work, because the child
+   * process keeps the log open.
+   */
   rotate(maxBytes = LOG_MAX_BYTES): void {
     const size = this.size()
     if (size <= maxBytes) return
@@ -53,7 +56,7 @@ export class OutputLog {
       appendFileSync(before, more)
       return
     } catch {
-      // The disk is full, perhaps because of this log: truncate it anyway.
+      // Truncate the log even though the copy failed, because this log may be what filled the disk.
     }
     truncateSync(this.path)
   }

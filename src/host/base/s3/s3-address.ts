@@ -7,7 +7,7 @@ export interface BucketAddress {
   readonly bucket: string
   /** The object key prefix. It is empty or ends with a slash. */
   readonly prefix: string
-  /** Virtual-hosted style: BUCKET.HOST. */
+  /** Whether the bucket is addressed in virtual-hosted style (BUCKET.HOST) instead of by path. */
   readonly isByHost: boolean
 }
 
@@ -41,7 +41,8 @@ export function possibleBuckets(address: string): BucketAddress[] {
   const isPathOnly = aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
   const inHost =
     !isPathOnly && LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []
-  // Providers' bucket URLs are BUCKET.REGION.DOMAIN. A shorter host name without a path is probably just an endpoint.
+  // If the URL has no path, take the bucket from a host name of the form BUCKET.REGION.DOMAIN. A shorter host name is
+  // probably an endpoint without a bucket.
   if (bucket === undefined) return domain.length > 2 ? inHost : []
   const byPath = at(hostname, bucket, below, false)
   return [byPath, ...(!isPathOnly && LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []), ...inHost]

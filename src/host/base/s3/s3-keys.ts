@@ -14,7 +14,7 @@ export interface S3Keys {
 
 const BYTES_MAX = 256 * 1024
 
-/** A profile's settings by normalised name, such as `accesskeyid`, because each tool spells names differently. */
+/** An AWS profile's settings by normalised name, such as `accesskeyid`, because each tool spells names differently. */
 type Values = ReadonlyMap<string, string>
 interface Profile {
   readonly name: string | null

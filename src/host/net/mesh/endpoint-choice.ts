@@ -10,20 +10,20 @@ import type { WireguardPeer } from './wg.ts'
 export interface EndpointSearch {
   readonly candidates: readonly string[]
   readonly tried: string | null
-  /** When the current endpoint was set, or -Infinity while the path works. */
+  /** When the peer's current WireGuard endpoint was set, or -Infinity while the peer is reachable at it. */
   readonly triedAt: number
   /** The current endpoint, if the peer has stopped advertising it and no packet has arrived since. */
   readonly withdrawn: WithdrawnEndpoint | null
-  /** The endpoints that were tried since the path last worked. */
+  /** The WireGuard endpoints that have been tried since the peer was last reachable. */
   readonly past: readonly string[]
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
-   * The received-bytes counter when the TCP tunnel broke, or null once more data has arrived. Until then, the last
-   * handshake does not prove that a direct path works.
+   * WireGuard's received-bytes counter at the time the TCP tunnel broke, or null once more data has arrived. While this
+   * is set, the last handshake does not prove a direct path, because it may have used the tunnel.
    */
   readonly cutBytes: number | null
-  /** When packets from the peer were first seen, as long as no handshake has completed. */
+  /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
   readonly heardAt: number | null
   /** Whether the handshake was already restarted because both sides initiated one simultaneously. */
   readonly isRepeated: boolean
@@ -46,8 +46,8 @@ export interface EndpointChoice {
 
 /**
  * Chooses a peer's endpoint. A working path keeps its endpoint, which roams with the peer, unless the peer has
- * advertised a replacement. Otherwise each candidate is tried for {@link CANDIDATE_MS}, untried ones first. The tunnel
- * comes second, as the fallback for the peer's best address.
+ * advertised a replacement. Otherwise each candidate is tried for {@link CANDIDATE_MS}, untried ones first. The TCP
+ * tunnel is tried second, right after the peer's best address.
  * @param repeats whether this side restarts the handshake after a collision; true on one side of each pair
  */
 export function chooseEndpoint(
@@ -72,8 +72,8 @@ export function chooseEndpoint(
     !isFresh || isTunnelGone ? 'none' : isRelayed ? 'relayed' : cutBytes === null ? 'direct' : 'none'
   const isHandshakePending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
   const heardAt = isHandshakePending ? (before?.heardAt ?? now) : null
-  // Handshakes collide when two machines learn of each other from the same plan and initiate simultaneously. Each drops
-  // the response to its own initiation, and WireGuard retries only after five seconds.
+  // WireGuard handshakes collide when two machines learn of each other from the same plan and initiate simultaneously.
+  // Each drops the response to its own initiation, and WireGuard retries only after five seconds.
   const hasCollided = heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS && !isTunnelGone
   const shouldRestart = repeats && hasCollided && before?.isRepeated !== true
   const withdrawn = withdrawnOf(before, candidates, used, receivedBytes)
@@ -101,7 +101,7 @@ export function chooseEndpoint(
       heardAt,
       isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
       at: now,
-      // When a working path fails, the next candidate is tried at once, because detecting the failure took long.
+      // A working path gets `triedAt: -Infinity`, so that the next endpoint is tried without delay if the path fails.
       ...(endpoint !== null
         ? { tried: endpoint, triedAt: now }
         : path !== 'none'
@@ -163,7 +163,7 @@ function nextCandidate(
   const first = candidates[0]
   if (first === undefined) return null
   if (seen === null || seen.endpoint === null) return first
-  // The interface predates this run of the daemon, so give its current endpoint a full trial period.
+  // On the first poll of an interface left by an earlier daemon run, keep the peer's endpoint and see if it works.
   if (before === null) return null
   if (isWithdrawn(before, candidates, before.tried)) return first
   const fresh = candidates.find((candidate) => !before.past.includes(candidate))

@@ -37,7 +37,7 @@ export function addressesEvent(
   const ips = ipsOf(ordered)
   const ofLan = ordered.filter((address) => rank(address) === 0)
   const all = endpointsAt(ordered, meshPort)
-  // Cap the LAN endpoints, or a week of temporary IPv6 addresses would crowd out the public endpoints.
+  // Limit the LAN endpoints, so that accumulated temporary IPv6 addresses leave room for the public endpoints.
   const near = endpointsAt(ofLan, meshPort).slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
   return {
     kind: 'addresses',
@@ -51,7 +51,10 @@ export function addressesEvent(
 export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): string[] =>
   ipsOf(addresses).map((ip) => endpointAt(ip, meshPort))
 
-/** Returns the endpoints on all local addresses. A peer at another site may have the same private addresses. */
+/**
+ * Returns this machine's `ip:port` for each local address. These endpoints must not be used for a peer, even though a
+ * peer at another site may advertise the same private addresses.
+ */
 export const ownEndpoints = (
   meshPort: number,
   interfaces: Interfaces = networkInterfaces(),

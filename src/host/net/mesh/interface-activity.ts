@@ -27,7 +27,7 @@ export class InterfaceActivity {
     this.#last = packets
   }
 
-  /** Whether WireGuard should be polled now because a path may be dead. Call about once a second. */
+  /** Whether WireGuard should be polled now because the path to some peer may have failed. Call about once a second. */
   isDue(packets: PacketCounters, now: number): boolean {
     const isAnswered = packets.received !== this.#last.received
     this.#isQuiet = !isAnswered && packets.sent === this.#last.sent

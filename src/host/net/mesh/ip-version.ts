@@ -7,7 +7,10 @@ export function haveCommonIpVersion(endpoints: readonly string[], own: Iterable<
   return endpoints.length === 0 || endpoints.map(hostOfEndpoint).some((ip) => kinds.has(kindOf(ip)))
 }
 
-/** Classifies an address by IP version and scope. Routers assign fd00::/8 even without IPv6 internet access. */
+/**
+ * Classifies an address by IP version and scope. Unique local addresses (fd00::/8) get their own class, because routers
+ * assign them even without IPv6 internet access.
+ */
 function kindOf(text: string): string {
   const ip = text.replace(/%.*/, '')
   if (!ipaddr.isValid(ip)) return 'none'

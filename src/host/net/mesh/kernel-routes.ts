@@ -21,7 +21,9 @@ import { runNetworkTool } from './network-tools.ts'
 /** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
 const PRIORITY = 5_100
 const REPAIR_INTERVAL_MS = 60_000
-/** After this many failed route repairs, retries slow down. A single failure may be a race with another program. */
+/**
+ * Retries slow down only after this many failed route repairs, because one failure may be a race with another program.
+ */
 const FAILED_REPAIRS_MAX = 3
 const ANY_PORT = 9
 
@@ -69,7 +71,7 @@ export class KernelRoutes {
       serviceRoutes(interfaceName, services()),
       `route get ${neighbourOf(address)}\n`,
     ].join('')
-    // The command throws if a `prohibit` route covers the range. Some VPNs install one while disconnected.
+    // `ip route get` fails if a `prohibit` route covers the mesh range. Some VPNs install one while disconnected.
     const route = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
     const device = route === null ? 'prohibit' : deviceIn(route.stdout)
     if (device === null || device === interfaceName) return
@@ -79,7 +81,8 @@ export class KernelRoutes {
     // Older versions of `ip rule` do not support the `protocol` argument.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
     const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
-    // If the rule already existed, the conflicting route is in the main table, and `muster status` reports it.
+    // Log only if the policy rule is new. If it already existed, it cannot fix the conflict, which is then in the main
+    // routing table and is reported by `muster status`.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
@@ -120,7 +123,10 @@ function neighbourOf(address: string): string {
 
 const routeGetSchema = z.array(z.object({ type: z.string().optional(), dev: z.string().optional() })).min(1)
 
-/** Returns the device from `ip route get`, or null for a local address (kube-proxy may assign peers' addresses). */
+/**
+ * Returns the interface name in the output of `ip route get`. Returns null if the destination is local, which happens
+ * when kube-proxy assigns a peer's address to a local interface.
+ */
 function deviceIn(text: string): string | null {
   try {
     const [route] = routeGetSchema.parse(JSON.parse(text.trim().split('\n').at(-1) ?? ''))

@@ -67,7 +67,7 @@ export function deniedByPolicy(
   error: string,
   { module, logCommand }: PolicyDenial,
 ): MeshError {
-  // `wg show` opens a file only for wireguard-go, whose socket AppArmor's profile does not allow.
+  // If AppArmor denies `wg show`, the likely cause is wireguard-go's control socket, which the profile does not allow.
   const name = /^wg show (\S+)/.exec(command)?.[1]
   const fix =
     module === 'AppArmor' && name !== undefined

@@ -67,7 +67,10 @@ export interface Mesh {
   routes(): ReadonlyMap<NodeId, readonly RouteChange[]>
   /** Returns the source endpoint of each peer's WireGuard packets, as this machine observes it. */
   endpoints(): Promise<ReadonlyMap<NodeId, string>>
-  /** Sends handshakes for a dummy key to `ip:port`, so the receiver sees our public port. Null stops them. */
+  /**
+   * Sends WireGuard handshakes for a dummy key to `endpoint`, so that the receiver can observe this machine's public
+   * UDP port. A null endpoint stops the handshakes.
+   */
   beacon(publicKey: string, endpoint: string | null): Promise<void>
   /** Whether the mesh is disabled with `vpn: {mode: none}`. */
   isUnwanted(): boolean
@@ -131,7 +134,10 @@ class MeshReconciler implements Mesh {
   #pollAt = 0
   #polledAt = 0
   #isPollRequested = false
-  /** When to retry after a failure. The loop's own backoff is not used, as it would pause interface monitoring. */
+  /**
+   * When to retry configuring the mesh after a failure. ControllerLoop's backoff is not used, because it would also
+   * pause the monitoring of the interface.
+   */
   #retryAt = 0
   #failures = 0
 
@@ -191,7 +197,8 @@ class MeshReconciler implements Mesh {
     return new Map(
       settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
-        // Before a handshake and during hole punching, the endpoint is only a candidate, not an observed source.
+        // Skip a peer before its first handshake and during hole punching, because its endpoint is then only an address
+        // that muster is trying, not the source of received packets.
         return peer?.endpoint == null || peer.handshakeS === null || isPunching
           ? []
           : [[id, peer.endpoint] as const]
@@ -279,7 +286,10 @@ class MeshReconciler implements Mesh {
     }
   }
 
-  /** Whether traffic suggests polling for dead paths. Without libp2p there is no fallback, so this is false. */
+  /**
+   * Whether the packet counters suggest that the path to a peer has failed. Always false until libp2p has started,
+   * because there is no tunnel to fall back to before then.
+   */
   #mayHaveDeadPath(now: number): boolean {
     return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
   }
@@ -298,12 +308,14 @@ class MeshReconciler implements Mesh {
     return this.#isPollRequested ? this.#earliestPollAt : this.#pollAt
   }
 
-  /** The earliest time for an event-triggered poll. It is rate-limited, as peers trigger it and it runs `wg`. */
+  /**
+   * The earliest time at which an event may trigger a WireGuard poll. It stops peers from causing constant `wg` calls.
+   */
   get #earliestPollAt(): number {
     return this.#polledAt + POLL_FAST_MS
   }
 
-  /** Removes an interface left by an earlier configuration or daemon run when the mesh is disabled. */
+  /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
   async #tearDown(order: MeshOrder): Promise<void> {
     // Every membership change calls this again, but the interface needs to be removed only once.
     if (this.#applied?.mode === 'none') return
@@ -413,7 +425,7 @@ class MeshReconciler implements Mesh {
     throw toolFailed(tool, outcome.stderr)
   }
 
-  /** Handles the disappearance of the interface. It is recreated at once the first time, then with backoff. */
+  /** Recreates the mesh interface after it has disappeared: at once the first time, and with backoff after that. */
   #onInterfaceLost(now: number): void {
     this.#applied = null
     for (const path of this.#paths.all) path.forget()

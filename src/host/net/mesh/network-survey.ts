@@ -54,7 +54,7 @@ export function parseSurvey(text: string): NetworkSurvey | null {
         .array(z.unknown())
         .parse(JSON.parse(links))
         .flatMap((link) => linkSchema.safeParse(link).data ?? []),
-      // A namespace without any route may have no table main.
+      // Default to no routes, because a network namespace without routes may have no main routing table.
       routes: parseRoutes(routes ?? '[]'),
     }
   } catch {

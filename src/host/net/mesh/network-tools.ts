@@ -1,4 +1,4 @@
-/** Runs `ip` or `wg`. Arguments never carry a secret; a key goes in by standard input. */
+/** Runs `ip` or `wg`. Keys are passed on standard input, so that no secret appears in a command line. */
 
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import { likelyDenial } from '../../base/security-policy.ts'
@@ -14,8 +14,7 @@ export const toolEnvironment = (): Record<string, string> => ({
 })
 
 /**
- * `wg show … dump` prints the private key: parse its output, and never log it.
- *
+ * Runs `ip` or `wg`. Never log the output, because `wg show … dump` prints the private key.
  * @throws MeshError if the tool is missing, not permitted, or hangs
  */
 export async function runNetworkTool(
@@ -55,7 +54,7 @@ const PIPE_SECRET = 'read -r secret; echo "$secret" | "$0" "$@"'
 
 /** Distinguishes a denial by AppArmor or SELinux from missing privileges. */
 export function permissionError(program: string, command: string, error: string): MeshError {
-  // This is the kernel's error for a process without NET_ADMIN.
+  // "Operation not permitted" means that the process lacks CAP_NET_ADMIN, so do not blame AppArmor or SELinux.
   const denial = error.includes('Operation not permitted') ? null : likelyDenial(program, error)
   return denial === null ? notPermitted(command) : deniedByPolicy(command, error, denial)
 }

@@ -10,7 +10,7 @@ import type { WireguardPeer } from './wg.ts'
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
 const UNANSWERED_MS = 2 * POLL_BUSY_MS
-/** Each false alarm doubles the timeout for unanswered data, up to this many times. */
+/** The timeout for unanswered data doubles each time a working path is wrongly suspected, up to this many times. */
 const DOUBLINGS_MAX = 3
 /** A direct path's failure count is reset after this many consecutive polls with received data. */
 const HEALTHY_POLLS = 2
@@ -21,7 +21,7 @@ export interface PathHealth {
   readonly at: number
   readonly receivedBytes: number
   readonly sentBytes: number
-  /** How long sent data has gone unanswered. Counting polls would not work: two may fall within one round trip. */
+  /** How long data sent to the peer has gone unanswered, in milliseconds. */
   readonly silentMs: number
   readonly answered: number
   readonly failures: number
@@ -43,10 +43,10 @@ export function nextPathHealth(
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // Cap the time added, because after a long gap between polls the data may have been sent only just now.
+  // Count at most one short poll interval as waiting time, because the data may have been sent just before this poll.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
-  // Reset the backoff if the peer moved or the direct path works again, because a later failure has a new cause.
+  // Reset the hole punching backoff after an address change, or once the direct path works again.
   const isFresh = hasMoved || (path === 'direct' && answered >= HEALTHY_POLLS)
   return {
     path,

@@ -15,15 +15,17 @@ export const DISCARD_PORT = 9
 const FULL_BYTES = MTU_DEFAULT - 28
 const LOW_MTU = ['mtu', String(MTU_MIN)]
 
-/** The number of probe attempts, of three seconds each. A path needs time to switch to another uplink. */
+/** The number of MTU probe attempts, of three seconds each. Retries give a path time to switch to another uplink. */
 const TRIES = 3
-/** The retry delay when no probe is answered. A firewall may block mesh traffic until an operator opens it. */
+/** The retry delay if no MTU probe is answered, for example because a firewall still blocks mesh traffic. */
 const UNREACHABLE_RETRY_MS = 5 * 60_000
-/** The interval for probing a working path again, because an uplink may start dropping large packets at any time. */
+/**
+ * The interval for probing a working path's MTU again, because an uplink may start dropping large packets at any time.
+ */
 const REPROBE_MS = 30_000
 /**
- * A direct path is probed again only after this much traffic, so that an idle mesh sends no probes. The start of a
- * stalled transfer exceeds this amount, and so do the retransmissions of one full-size packet.
+ * A direct path's MTU is probed again only after this many bytes were sent, so that an idle mesh sends no probes. The
+ * threshold is low enough that a transfer stalled by dropped large packets still reaches it.
  */
 const IN_USE_BYTES = 6 * 1024
 
@@ -37,7 +39,7 @@ export interface PathMtuOptions {
 export class PathMtu {
   readonly #address: string
   readonly #ports: PathMtuOptions
-  /** Identifies the next hop and uplinks that were last probed. Null triggers a new probe. */
+  /** Identifies the next hop and uplinks for which the MTU was last probed. Null triggers a new probe. */
   #tried: string | null = null
   /** The peer's pod ranges whose routes have a reduced MTU, or null if the peer's MTU is not reduced. */
   #lowMtuRanges: string | null = null
@@ -53,7 +55,7 @@ export class PathMtu {
   /** Probes the MTU if the route has changed or a probe is due. TCP tunnels carry any size and are not probed. */
   saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
-    // The uplinks are part of the path's identity, because a backup uplink such as LTE may have a smaller MTU.
+    // Probe again when the uplinks change, because a backup uplink such as LTE may have a smaller MTU.
     const next = by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
     if (next === null) return
     const pathKey = `${next},${this.#ports.uplinks()}`
@@ -121,7 +123,10 @@ export class PathMtu {
     await this.#setPodMtu()
   }
 
-  /** Sets the MTU on the routes to the peer's pods. flannel's `host-gw` routes do not inherit the peer's MTU. */
+  /**
+   * Sets the MTU on the routes to the peer's pods, because flannel's `host-gw` routes do not inherit the MTU of the
+   * route to the peer.
+   */
   async #setPodMtu(size: readonly string[] = LOW_MTU): Promise<void> {
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (this.#lowMtuRanges === null) return

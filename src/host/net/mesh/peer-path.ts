@@ -64,7 +64,10 @@ export type NatTypeOf = (peer: NodeId | null) => NatType | null
 
 export interface PeerPathOptions extends PathMtuOptions {
   readonly wireguardPort: number
-  /** Sets a peer's endpoint (null keeps it). `isNow` also sends a packet. Ignores peers that left the mesh. */
+  /**
+   * Sets a peer's WireGuard endpoint, or keeps the current one if `endpoint` is null. With `isNow`, WireGuard also
+   * sends a packet at once. Does nothing if the peer has left the mesh.
+   */
   setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
   onNews(): void
@@ -95,7 +98,10 @@ export class PeerPath {
   #tunnel: PeerTunnel | null = null
   #punching: HolePunching | null = null
   #whyRelayed: RelayFacts['obstacle'] = null
-  /** The cache key for round-trip times. It is replaced when the path kind changes, to discard old samples. */
+  /**
+   * The cache key for round-trip times. It is replaced when the path changes, as from relayed to direct, to discard old
+   * samples.
+   */
   #rttKey: { readonly address: string }
   #session: string | null
 
@@ -184,7 +190,7 @@ export class PeerPath {
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
-    // The libp2p connection may be relayed while WireGuard is direct. The round trip is then measured separately.
+    // If WireGuard is direct but libp2p is relayed, libp2p's round-trip time does not apply, so measure over the mesh.
     if (kind === 'direct')
       return {
         id,
@@ -192,7 +198,7 @@ export class PeerPath {
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
     const udp = this.#tcpTunnel?.isByUdp ?? false
-    // If even the mesh path to the relay is not direct, the WireGuard port is blocked on this machine's side.
+    // If WireGuard cannot even reach the relay machine directly, assume that a firewall on our side blocks its port.
     const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
     const isOpen = udp && (between === null || between === 'direct')
     const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed
@@ -200,10 +206,10 @@ export class PeerPath {
   }
 
   /**
-   * Triggers a handshake when a new session shows that the peer rebooted and lost its WireGuard session keys. If the
-   * peer's clock is behind (no RTC battery), its own handshakes are rejected, and the old keys would stay for up to 3½
-   * minutes. WireGuard initiates a handshake 15 s after unanswered data, but not after keepalives, so this method sends
-   * a data packet.
+   * Triggers a WireGuard handshake if a changed `session` shows that the peer has rebooted and lost its session keys.
+   * The peer's own handshakes are rejected if its clock is behind (no RTC battery), which would break the path for up
+   * to 3½ minutes. The trigger is a data packet, because WireGuard starts a handshake 15 s after unanswered data, but
+   * not after unanswered keepalives.
    */
   noteSession(session: string | null, isUp: boolean): void {
     const before = this.#session ?? session
@@ -243,7 +249,7 @@ export class PeerPath {
     } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
       if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcp).begin()
-      // Ask the peer to start hole punching, because it cannot detect that its own public address has changed.
+      // Only the peer may start hole punching. Ask it to, because it does not notice when its public address changes.
       else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
     } else if (health.path === 'direct' && tcp?.isIdle(now) === true) this.endTunnel()
   }
@@ -334,8 +340,8 @@ export class PeerPath {
 }
 
 /**
- * Diagnoses failed hole punching. If both machines reach the relay by UDP, their routers are the cause. If a rendezvous
- * server receives no UDP, the server's own port may be closed, so the machines are not blamed.
+ * Names the likely cause of failed hole punching. If UDP to the relay works, the machines' routers are the cause. If
+ * not, UDP is blocked: possibly at the relay if that is a rendezvous server, and otherwise at one of the machines.
  */
 const blockedBy = (via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] =>
   isOpen ? 'routers' : via === RENDEZVOUS ? 'rendezvous' : 'blocked'

@@ -16,8 +16,8 @@ import {
 import type { UsablePeer } from './usable-peers.ts'
 
 /**
- * The rate limit for dialling peers in order to open tunnels. After a power cut most paths recover without a tunnel,
- * and connecting to every member of a large cluster is expensive.
+ * The rate limit for dialling peers in order to open tunnels. Without it, a machine would dial every member of a large
+ * cluster after a power cut, although most paths recover without a tunnel.
  */
 const DIALS_PER_SECOND = 1
 const DIALS_AT_ONCE = 32
@@ -35,7 +35,8 @@ export class PeerPaths implements SharedPathState {
   constructor(ports: PeerPathOptions) {
     this.#ports = ports
     this.roundTrips = new RoundTrips(async ({ address }) => {
-      // Nothing listens on this TCP port, so the peer's kernel replies at once with a reset.
+      // Measure the round trip by connecting to a closed TCP port, which the peer's kernel answers at once with a
+      // reset.
       if (!(await answersTcp(address, ports.wireguardPort))) throw new Error('nobody answers')
     })
   }

@@ -40,7 +40,7 @@ export function podRoutesIn(table: string, name: string, cidr: string): PodRoute
     if (length === null || range === null || via === null || !via.match(mesh)) continue
     if (length >= mesh[1] ? range.match(mesh) : mesh[0].match([range, length])) continue
     const text = `${range.toString()}/${length}`
-    // The kernel prefers the first of several routes, and WireGuard allows a range for one peer only.
+    // Use only the first route to a range, as the kernel does, because WireGuard assigns a range to only one peer.
     if (seen.has(text)) continue
     seen.add(text)
     behind.set(via.toString(), [...(behind.get(via.toString()) ?? []), text].sort())
@@ -48,7 +48,7 @@ export function podRoutesIn(table: string, name: string, cidr: string): PodRoute
   return behind
 }
 
-/** The kernel writes an address as a number in the machine's byte order: 10.42.1.0 is 00012A0A. */
+/** Parses an address from /proc/net/route, which is hexadecimal in host byte order: 00012A0A is 10.42.1.0. */
 function addressIn(hex: string): ipaddr.IPv4 | null {
   if (!/^[0-9A-F]{8}$/i.test(hex)) return null
   return new ipaddr.IPv4([...Buffer.from(hex, 'hex')].reverse())

@@ -1,6 +1,6 @@
 /**
- * Checks that no other interface uses the mesh range. muster's own interface under a former name (`vpn.interface`) is
- * removed. Any other conflict is reported as an error.
+ * Checks that no other interface uses the mesh range. An interface that muster created before `vpn.interface` was
+ * changed is removed. Any other conflict is reported as an error.
  */
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'

@@ -50,7 +50,7 @@ export function parseDump(text: string): WireguardDump | null {
     const [publicKey, , endpoint, allowedIps, handshake, received, sent, keepalive] = fields
     if (fields.length !== 8 || publicKey === undefined) return null
     peers.set(publicKey, {
-      // A daemon of version b34da5e0 may have left a tunnel's IPv6 loopback socket as the endpoint.
+      // Convert ::1 to 127.0.0.1, because muster version b34da5e0 bound its tunnel sockets to the IPv6 loopback.
       endpoint: textOrNull(endpoint)?.replace(/^\[::1\]:/, '127.0.0.1:') ?? null,
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
       handshakeS: count(handshake) || null,
@@ -81,9 +81,12 @@ export interface WantedInterface {
 }
 
 export interface WgSetArguments {
-  /** The arguments for `wg set`, or none if nothing differs. At 150 bytes per peer they stay far below ARG_MAX. */
+  /** The arguments for `wg set`, or none if the interface is up to date. At 150 bytes per peer, they fit in ARG_MAX. */
   readonly args: readonly string[]
-  /** Whether `wg` needs the private key on standard input. It opens /proc/self/fd/0, as /dev/stdin needs udev. */
+  /**
+   * Whether the private key must be passed on standard input. `wg` is told to read /proc/self/fd/0, because /dev/stdin
+   * may be missing without udev.
+   */
   readonly needsKey: boolean
 }
 
@@ -106,8 +109,8 @@ function peerChange(wanted: WantedPeer, actual: WireguardPeer | undefined): stri
   const allowed = [`${wanted.address}/32`, ...wanted.behind]
   if (actual === undefined || !isSame(allowed, actual.allowedIps)) args.push('allowed-ips', allowed.join())
   if (wanted.endpoint !== null && wanted.endpoint !== actual?.endpoint) args.push('endpoint', wanted.endpoint)
-  // Set the keepalive last, because it triggers a handshake at once. Without an endpoint, WireGuard would count the
-  // handshake as sent and wait for REKEY_TIMEOUT.
+  // Enable keepalives only after the endpoint is set, because enabling them triggers a handshake. Without an endpoint
+  // that handshake is lost, and WireGuard waits five seconds before it retries.
   const isReachable = wanted.endpoint !== null || (actual?.endpoint ?? null) !== null
   if (isReachable && actual?.keepaliveS !== KEEPALIVE_S) args.push('persistent-keepalive', `${KEEPALIVE_S}`)
   return args.length === 0 ? [] : ['peer', wanted.publicKey, ...args]
@@ -118,8 +121,8 @@ const isSame = (some: readonly string[], others: readonly string[]): boolean =>
   [...some].sort().join() === [...others].sort().join()
 
 /**
- * Builds the `wg set` arguments that change a peer's endpoint (null keeps it). `isNow` also turns keepalives off and on
- * again, which makes WireGuard send a packet immediately.
+ * Builds the `wg set` arguments that change a peer's endpoint (null keeps the current endpoint). `isNow` also turns
+ * keepalives off and on again, which makes WireGuard send a packet immediately.
  */
 export function endpointArguments(publicKey: string, endpoint: string | null, isNow: boolean): string[] {
   const args = ['peer', publicKey, ...(endpoint === null ? [] : ['endpoint', endpoint])]
@@ -136,7 +139,10 @@ export const beaconArguments = (publicKey: string, endpoint: string | null): str
   ...(endpoint === null ? ['remove'] : ['endpoint', endpoint, 'persistent-keepalive', `${KEEPALIVE_S}`]),
 ]
 
-/** Normalises `ip:port`. Returns null if no remote peer can have it, and for host names, which `wg` would resolve. */
+/**
+ * Normalises `ip:port`. Returns null for an address that cannot belong to a remote peer, and for a host name, because
+ * `wg` would look the name up in DNS.
+ */
 export function parseEndpoint(text: string, cidr: string | null): string | null {
   const match = /^(?:\[([0-9a-fA-F:.]{2,45})\]|([0-9.]{7,15})):([0-9]{1,5})$/.exec(text)
   const port = Number(match?.[3])

@@ -1,7 +1,7 @@
 /**
  * Creates and removes the WireGuard interface, with wireguard-go as the fallback for the kernel module. wireguard-go
- * runs detached, so that traffic continues while the daemon is down. It is found by its command line, because a PID
- * file may be missing after a crash.
+ * runs detached, so that traffic continues while the daemon is down. muster finds that process by its command line,
+ * because a PID file may be missing after a crash.
  */
 import { constants, readFileSync } from 'node:fs'
 import { open, readdir, readFile, readlink } from 'node:fs/promises'
@@ -89,7 +89,7 @@ export async function removeInterface(name: string): Promise<void> {
   if (pid !== null) await endUserspace(name, pid)
 }
 
-/** Removes the interface, and tolerates a missing `ip`, without which muster cannot have created one. */
+/** Removes the mesh interface. A missing `ip` program is not an error, because muster cannot have created one then. */
 export async function removeInterfaceIfThere(name: string): Promise<void> {
   await removeInterface(name).catch((error: unknown) => {
     if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error
@@ -112,12 +112,13 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
   await probeTun()
   const socket = socketOf(name)
   if (await isListening(socket)) {
-    // A wireguard-go still owns the socket. Either its interface is gone, or it is in another network namespace.
+    // Another wireguard-go still owns the control socket. It has lost its interface or runs in another network
+    // namespace.
     const pid = await findUserspace(name)
     if (pid === null) throw socketTaken(socket)
     await endUserspace(name, pid)
   }
-  // No pipes: they break when the daemon exits, and wireguard-go's next output would kill it.
+  // Do not give wireguard-go pipes, because it outlives the daemon and would die on writing to a broken pipe.
   const child = execa('wireguard-go', ['-f', name], {
     env: { ...toolEnvironment(), LOG_LEVEL: 'silent' },
     extendEnv: false,
@@ -186,7 +187,7 @@ async function findUserspace(name: string): Promise<number | null> {
 async function isUserspace(pid: number, name: string): Promise<boolean> {
   const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
   const words = line.split('\0').filter((word) => word !== '')
-  // The program name may be preceded by the bundled dynamic loader (scripts/carried.ts).
+  // Search all arguments for the program name, because the command may start with muster's bundled dynamic loader.
   return words.at(-1) === name && words.some((word) => basename(word) === 'wireguard-go')
 }
 

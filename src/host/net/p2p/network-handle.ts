@@ -1,4 +1,7 @@
-/** Gives components that start before the network access to it. Their callbacks run in registration order. */
+/**
+ * Gives access to the libp2p network to components that start before it. Their callbacks run in registration order once
+ * the network has started.
+ */
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { Network } from './network.ts'
 
@@ -23,7 +26,7 @@ export class NetworkHandle {
     for (const join of this.#joining) await join(network)
   }
 
-  // The core calls the following methods, possibly before the network has started.
+  // The core state machine calls the following methods, possibly before the network has started.
   readonly send = (to: NodeId, bytes: Uint8Array): void => this.#network?.send(to, bytes)
   readonly dial = (peer: NodeId, addresses: readonly string[]): void => this.#network?.dial(peer, addresses)
   readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)

@@ -12,11 +12,13 @@ import type { NetworkCallbacks } from './network-callbacks.ts'
 
 /** How often the network interfaces are checked for changes. A check takes less than a millisecond. */
 const CHECK_MS = 10_000
-/** How often a full check runs even if the interfaces have not changed. */
+/** How often this machine's addresses are recomputed even if the network interfaces have not changed. */
 const FULL_CHECK_MS = 60_000
 /** The grace period before an unreachable address is reported, because that machine may still be booting. */
 const UNREACHABLE_GRACE_MS = 30_000
-/** The grace period before a token mismatch is reported. A peer that restarts mid-handshake looks the same. */
+/**
+ * The grace period before a token mismatch is reported, because a peer that restarts mid-handshake fails the same way.
+ */
 const REFUSED_GRACE_MS = 10_000
 const NAMED_MAX = 8
 
@@ -35,7 +37,7 @@ export interface ExpectedMachines {
 
 interface NetworkProblemsOptions {
   readonly addresses: () => Multiaddr[]
-  /** Lists the interface identities, to detect an address moving from a physical interface to a bridge. */
+  /** Returns a label for each network interface, to detect an address moving from a physical interface to a bridge. */
   readonly labels: () => readonly string[]
   readonly multicast: MdnsDiscovery | null
   readonly redial: Pick<Redial, 'failing'>

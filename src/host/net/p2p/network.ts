@@ -78,7 +78,9 @@ export interface Network {
   /** Returns the peers that dialled in from other subnets, and therefore know a working address for us. */
   inboundPeers(): NodeId[]
   routeTo(peer: NodeId): ConnectionRoute | null
-  /** Requests a UDP relay ticket from the relay of the peer's connection. Null if it is not relayed. */
+  /**
+   * Requests a UDP access ticket from the machine that relays the connection to the peer. Null if there is no relay.
+   */
   relayTicket(peer: NodeId): Promise<RelayTicket | null>
   useRendezvous(outsider: RendezvousRelay): void
   /** Upgrades a stream relayed by a rendezvous server to a connection. `peer` is the expected ID, or null for any. */
@@ -183,7 +185,8 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     throw listenError(error, listen)
   }
   const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
-  // The UDP relay uses the TCP port number so that one forwarding rule covers both, unless WireGuard has that port.
+  // The UDP relay listens on libp2p's TCP port number, so that one port forwarding rule covers both. The port is
+  // skipped if WireGuard already uses it.
   await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
   dialling.begin(configured, options.remembered)
 

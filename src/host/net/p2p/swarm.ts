@@ -22,7 +22,7 @@ import type { NetworkCallbacks } from './network-callbacks.ts'
 
 /** The connect timeout, for addresses that drop packets. Even satellite links connect within a second. */
 const TCP_DIAL: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_000 }
-/** The handshake timeout. Machines that boot together need several seconds, and a retry would only add load. */
+/** The handshake timeout. It is long, because handshakes take several seconds when many machines boot together. */
 const HANDSHAKE_MS = 10_000
 
 const CONNECTION_LIMITS = {
@@ -30,7 +30,10 @@ const CONNECTION_LIMITS = {
   // These limits allow a whole rack to boot at once. libp2p's defaults are 5 connections a second and 10 pending.
   inboundConnectionThreshold: 100,
   maxIncomingPendingConnections: 100,
-  /** Needed because random bytes from a host without the token can look like the start of a long message. */
+  /**
+   * Time out inbound handshakes, because data from a host without the token decrypts to random bytes, which can look
+   * like the start of a long message that never completes.
+   */
   inboundUpgradeTimeout: HANDSHAKE_MS,
   /** After this timeout, libp2p tries the peer's next address. */
   addressDialTimeout: HANDSHAKE_MS,
@@ -108,7 +111,7 @@ function gater(options: SwarmOptions): ConnectionGater {
     options.gate.isDenied(peer.toString(), connection)
   return {
     denyDialPeer: (peer) => options.gate.isBlocked(peer.toString()),
-    // Check again after the handshake, because a configured address may not include a peer ID.
+    // Check the peer ID again after the handshake, because it may be unknown when a configured address is dialled.
     denyOutboundEncryptedConnection: isUnwanted,
     denyInboundEncryptedConnection: isUnwanted,
     denyDialMultiaddr: leadsInside,

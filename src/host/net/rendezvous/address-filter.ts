@@ -17,11 +17,17 @@ const isPublic = (ip: string): boolean => ipaddr.isValid(ip) && ipaddr.process(i
 export interface ObservedIps {
   /** The IP address that most rendezvous servers observe for this machine. */
   readonly seen: string | null
-  /** The observed address for each IP version. A router may forward only IPv4 while the DHT is reached by IPv6. */
+  /**
+   * This machine's IP addresses as rendezvous servers see them, one per IP version. Both are kept, because a router may
+   * forward only IPv4 while the DHT is reached over IPv6.
+   */
   readonly routers: readonly string[]
 }
 
-/** Combines the observed IPs. Public IPs take precedence, because one public DHT server exposes our addresses. */
+/**
+ * Combines the IP addresses at which rendezvous servers see this machine. If any address is public, the private ones
+ * are ignored, because a single public server makes everything in the DHT public.
+ */
 export function observedIps(ips: readonly string[]): ObservedIps {
   const outer = ips.filter(isPublic)
   const views = outer.length > 0 ? outer : ips
@@ -46,7 +52,7 @@ export function advertisedAddresses(own: readonly Multiaddr[], { seen, routers }
     all.filter((address) => isDirect(address) && mayPass(ipOf(address), seen))
   const last = useful(outside)
   const first = useful(own).filter((address) => !last.some((other) => other.equals(address)))
-  // Reserve room for the router's IPs, which a week of temporary IPv6 addresses would otherwise crowd out.
+  // Reserve room for the externally observed IPs, so that accumulated temporary IPv6 addresses cannot displace them.
   return [...first.slice(0, PER_MACHINE_MAX - last.length), ...last]
 }
 
@@ -68,7 +74,10 @@ const isDirect = (address: Multiaddr): boolean => {
   return /^ip[46],tcp$/.test(names.join())
 }
 
-/** Allows private addresses only if the DHT sees this machine at a private IP. If unknown, it counts as public. */
+/**
+ * Whether an address may be exchanged through the DHT. A private address may only if the DHT servers are known to see
+ * this machine at a private IP, which means that the DHT is internal.
+ */
 const mayPass = (ip: string | null, seen: string | null): boolean =>
   (seen !== null && !isPublic(seen)) || (ip !== null && isPublic(ip))
 

@@ -1,6 +1,6 @@
 /**
- * Performs one visit to an untrusted DHT: publishes this machine's addresses and looks up machines with the same token.
- * Each visit uses a temporary libp2p node outside the private network.
+ * Connects briefly to an untrusted DHT (a "visit") to publish this machine's addresses and look up machines with the
+ * same token. Each visit uses a temporary libp2p node outside the private network.
  */
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { PeerId, PrivateKey } from '@libp2p/interface'
@@ -19,18 +19,23 @@ import { ROOM_PROTOCOL } from './protocol.ts'
 import { startPublicNode } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
-/** The timeout for a whole visit. A query in the public DHT contacts ten or more nodes, some of them unreachable. */
+/**
+ * The total timeout for publishing and looking up addresses in the DHT. It is long, because a query in the public DHT
+ * contacts ten or more nodes, and some of them are unreachable.
+ */
 const VISIT_MS = 60_000
 /** The dial timeout per address. A rendezvous server's addresses are tried one after another. */
 const DIAL_MS = 5_000
 const DIALS = { maxConnections: 100, reconnectRetries: 0, addressDialTimeout: DIAL_MS } as const
-/** Bounds the lookup results, because anyone who sees the day's DHT key can add unlimited entries. */
+/**
+ * Limits the results of a DHT lookup, because anyone who sees the lookup key can add any number of entries under it.
+ */
 const FOUND_MAX = 256
 
 export interface VisitOptions {
   readonly rendezvous: readonly string[]
   readonly protocol: string
-  /** The temporary node's identity key, which authenticates this machine's DHT entry. */
+  /** The temporary libp2p node's identity key, which authenticates this machine's DHT entry. */
   readonly key: PrivateKey
   readonly former: readonly PrivateKey[]
   /** The DHT key under which this machine publishes its addresses. */
@@ -63,8 +68,8 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   const { isInside, own } = options
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_MS)])
   const gate = new DhtConnectionGater(options.rendezvous, isInside)
-  // Announce addresses only in the provider record, not through identify. Go servers expire addresses from identify
-  // after 15 minutes, along with the record's, so new machines would find no peers until the next hourly visit.
+  // Announce addresses only in the DHT provider record, not through libp2p's identify protocol. go-libp2p servers
+  // forget an address after 15 minutes if identify reported it, but this machine republishes only once an hour.
   let forRecord: readonly Multiaddr[] = []
   const node = await startPublicNode({
     privateKey: options.key,
@@ -135,7 +140,10 @@ async function contactAll(
   return (await Promise.all(answers)).flat()
 }
 
-/** Identifies one rendezvous server. Its addresses share one dial, as it serves one identify request at a time. */
+/**
+ * Connects to one rendezvous server and runs libp2p's identify protocol. All of the server's addresses go into one
+ * dial, because the server handles only one identify request at a time.
+ */
 async function contact(
   node: PublicNode,
   addresses: readonly Multiaddr[],
@@ -153,7 +161,7 @@ async function contact(
     return { fault, seen, relays: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
-    // Public DHT servers accept only eight concurrent connections per IP address, which a rack can exceed.
+    // A refusal may be a rate limit, because public DHT servers accept only eight connections per IP address.
     const busy =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
     const fault = kind === 'refused' ? busy : text

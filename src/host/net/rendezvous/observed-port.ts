@@ -33,7 +33,10 @@ interface ObservedPortOptions {
   readonly outside: Pick<ObservedAddressWatch, 'sighted'>
 }
 
-/** Keeps querying the public port while some peer is relayed by a rendezvous server and has no direct path. */
+/**
+ * Keeps querying this machine's public WireGuard port while some peer is relayed by a rendezvous server and has no
+ * direct path.
+ */
 export async function watchObservedPort(
   { mesh, network, rooms, outside }: ObservedPortOptions,
   ending: AbortSignal,
@@ -45,7 +48,8 @@ export async function watchObservedPort(
   let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
   while (!ending.aborted) {
     const now = performance.now()
-    // Ask again when addresses or connections change, because the machine may be behind a different router.
+    // Query the public port again when addresses or connections change, because the machine may be behind a different
+    // router.
     const networkKey = isWanted()
       ? [...network.addresses().map(String), ...rooms.connections].sort().join()
       : ''

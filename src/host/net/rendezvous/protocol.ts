@@ -9,21 +9,30 @@
 import * as z from 'zod'
 
 export const ROOM_PROTOCOL = '/muster/seat/1'
-/** A room or machine ID, derived from the network token in core/base/token.ts. */
+/**
+ * The ID of a machine, or of a room (the machines that share a token on a rendezvous server). Both kinds of ID are
+ * derived from the network token in core/base/token.ts.
+ */
 const name = z.string().regex(/^[0-9a-f]{32}$/)
 
 export const roomPlaceSchema = z.object({ table: name, seat: name })
 export type RoomPlace = z.infer<typeof roomPlaceSchema>
 
-/** The maximum number of machines in a room listing, which is more than a client tries to connect to. */
+/** The maximum number of machines that a rendezvous server lists for a client. Clients connect to fewer than this. */
 export const OTHERS_MAX = 32
 export const OTHERS_BYTES_MAX = 2 * 1024
-/** The list of the other machines in a room. `others` is null if the room or the server is full. */
+/**
+ * A rendezvous server's list of the other machines with the same token. `others` is null if the server has reached its
+ * limit of machines, in total or for this token.
+ */
 export const othersSchema = z.object({ others: z.array(name).max(OTHERS_MAX).nullable() })
 
-/** The session's keepalive interval, which is shorter than NAT timeouts for idle TCP connections. */
+/** The keepalive interval of a rendezvous session, which is shorter than NAT timeouts for idle TCP connections. */
 export const ROOM_KEEPALIVE_MS = 25_000
 
 export const PORT_PROTOCOL = '/muster/port/1'
-/** The timeout for a public port request. It allows for two WireGuard handshake retries, 5 s apart. */
+/**
+ * The timeout for asking a rendezvous server for this machine's public port. It allows for two WireGuard handshake
+ * retries, 5 s apart.
+ */
 export const PORT_MS = 12_000

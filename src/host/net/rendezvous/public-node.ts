@@ -11,7 +11,7 @@ import { createYamux } from '../p2p/connections/yamux.ts'
 
 interface Services extends Record<string, unknown> {
   readonly identify: Identify
-  /** The DHT pings peers before it adds them to its routing table. */
+  /** The ping service is required, because the DHT pings peers before adding them to its routing table. */
   readonly ping: Ping
   readonly dht: KadDHT
   readonly ownAddresses: AddressManager
@@ -40,7 +40,8 @@ export async function startPublicNode({ dht, ...options }: PublicNodeOptions): P
     ...options,
     ...publicParts(),
     services: {
-      // Clients call identify explicitly, and a rendezvous server serves only one identify request at a time.
+      // Disable automatic identify on clients. They call it explicitly, and a server rejects a second concurrent
+      // request.
       identify: identify({ runOnConnectionOpen: !dht.clientMode }),
       ping: ping(),
       ownAddresses: ({ addressManager }) => addressManager,

@@ -33,7 +33,7 @@ export function rendezvousProblems(
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
-  // Unreached entries are not reported here, because they may be yesterday's entries of connected machines.
+  // Do not mention unreachable DHT entries, because they may be stale entries of machines that are already connected.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the other machines with the same token and the same rendezvous servers; no clock may be off by more than a day'

@@ -26,7 +26,10 @@ const today = (): number => Math.floor(Date.now() / DAY_MS)
 /** The grace period before a rendezvous failure is reported, to ignore brief uplink outages. */
 const FAILURE_REPORTED_MS = 15_000
 const POLL_MS = 2_500
-/** The maximum number of discovered machines to dial. One success is enough, as that machine knows the others. */
+/**
+ * The maximum number of discovered machines to dial. It can be low, because one connected machine supplies the
+ * addresses of the others.
+ */
 const DIALS_MAX = 24
 const DIALS_AT_ONCE = 4
 const HEAD_START_MS = 1_000
@@ -35,7 +38,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   /** The rendezvous servers, as multiaddrs with peer IDs. */
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
-  /** The node's private key. The DHT sees only a daily identity that is derived from it. */
+  /** The node's private key. It is used only to derive a DHT identity, which changes daily. */
   readonly privateKey: Uint8Array
   /** Returns the newest token, followed by old tokens that members may still use. */
   readonly tokens: () => readonly [Token, ...Token[]]
@@ -109,7 +112,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
     await sleep(HEAD_START_MS, null, { signal })
-    // A machine that has found its cluster learns of peers from it, and new machines connect on their own.
+    // Look for peers through the rendezvous relay only until the cluster is found. After that, the cluster supplies the
+    // peers' addresses, and new machines connect on their own.
     return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
   }
 
@@ -121,7 +125,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     schedule.sees(cluster.leader !== null, now)
     schedule.stands(
       {
-        // Also republish after a clock jump, because peers look up only yesterday's, today's and tomorrow's keys.
+        // Also republish after a clock jump, because DHT keys depend on the date and peers search only within one day.
         hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
         callers: network.inboundPeers(),
         isSilent: (member) => unreachable.has(member),
@@ -154,14 +158,14 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   return {
     problems: () => {
-      // A peer that has connected since the last lookup may be the one that the lookup could not reach.
+      // Stop reporting unreachable machines once another peer has connected, because it may be one of those machines.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {
       ending.abort()
-      // Stop the sessions concurrently, because closing them is what ends pending requests to the servers.
+      // Close the sessions without waiting for the lookup loop, because closing them ends the loop's pending requests.
       await Promise.all([running, rooms.stop()])
     },
   }
@@ -187,7 +191,10 @@ async function dialDiscovered(
   return met
 }
 
-/** Derives the day's DHT identity. It is deterministic, so restarts add no entries, and it hides the node's key. */
+/**
+ * Derives this machine's DHT identity key for one day, which keeps its real peer ID private. The derivation is
+ * deterministic, so that a restart does not add another DHT entry.
+ */
 export const keyOfDay = (privateKey: Uint8Array, day: number): Promise<PrivateKey> =>
   generateKeyPairFromSeed(
     'Ed25519',

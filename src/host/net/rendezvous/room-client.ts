@@ -1,9 +1,10 @@
 /**
- * Keeps sessions with relaying rendezvous servers, through which machines connect when direct dials fail. The libp2p
- * nodes are outside the private network and use ephemeral keys.
+ * Keeps sessions with relaying rendezvous servers, through which machines connect when direct dials fail. The sessions
+ * use libp2p nodes outside the private network, with ephemeral keys.
  *
- * A session never changes rooms, because that would close its relayed connections. After a token rotation this machine
- * joins the new token's room, and stays in the old room for members that missed the rotation.
+ * A server groups the machines with the same token into a "room". A session never changes rooms, because that would
+ * close its relayed connections. After a token rotation this machine joins the new token's room, and stays in the old
+ * room for members that missed the rotation.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { generateKeyPair } from '@libp2p/crypto/keys'
@@ -37,16 +38,24 @@ import {
 import { publicParts } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
-/** The number of servers to keep sessions with. All machines use the first ones that relay, so they overlap. */
+/**
+ * How many relaying rendezvous servers to stay connected to. Every machine picks the first ones in its list, so that
+ * machines have servers in common.
+ */
 const RENDEZVOUS_MAX = 3
-/** How many rooms to stay in for intermediate tokens, which are neither the newest nor the configured one. */
+/** For how many old network tokens, besides the newest and the configured token, rendezvous sessions stay open. */
 const OLD_ROOMS_MAX = 1
-/** The maximum number of machines to connect to from one room listing. Those machines know the rest. */
+/** How many of the machines listed by a rendezvous server are dialled. They supply the addresses of the others. */
 const DIALS_MAX = 8
-/** The session timeout. It is generous because closing a session also closes all its relayed connections. */
+/**
+ * The timeout for a rendezvous server's response. It is long, because a timeout closes all connections relayed there.
+ */
 const ANSWER_MS = 20_000
 const PAUSE_MIN_MS = 1_000
-/** The maximum reconnect backoff. It stays short even after hours offline, as a site may have no other route. */
+/**
+ * The maximum backoff for reconnecting to a rendezvous server. It is short, because that server may be a site's only
+ * route to the cluster.
+ */
 const PAUSE_MAX_MS = 30_000
 
 interface RoomClientOptions {
@@ -58,7 +67,7 @@ interface RoomClientOptions {
 export class RoomClient implements RendezvousRelay {
   readonly #options: RoomClientOptions
   readonly #rendezvous = new Map<string, readonly Multiaddr[]>()
-  /** The joined rooms by room ID, with the newest last. */
+  /** The rendezvous sessions of each network token, keyed by an ID derived from the token. The newest is last. */
   readonly #rooms = new Map<string, Room>()
   #isOver = false
 
@@ -101,7 +110,10 @@ export class RoomClient implements RendezvousRelay {
     return this.#first(peer, (session, name) => session.reach(name))
   }
 
-  /** Requests a UDP relay ticket. Both peers try the servers in the same order, so they choose the same one. */
+  /**
+   * Requests an access ticket for a rendezvous server's UDP relay. Both peers try the servers in the same order, so
+   * that they choose the same server.
+   */
   relayTicket(peer: string): Promise<RelayTicket> {
     return this.#first(peer, (session, name) => session.relayTicket(name))
   }
@@ -144,7 +156,7 @@ export class RoomClient implements RendezvousRelay {
 }
 
 /**
- * Holds the rendezvous sessions for one token. Each room needs its own libp2p node, because a node has one connection
+ * Holds the rendezvous sessions for one token. Each token needs its own libp2p node, because a node has one connection
  * per server and a connection carries only one session.
  */
 class Room {
@@ -252,7 +264,8 @@ class RoomSession {
     try {
       return await requestRelay(name, connection, RELAYED_MAX)
     } catch (error) {
-      // A NAT may have dropped the connection. A keepalive detects that and causes the session to be reopened.
+      // Test the session with a keepalive, because a NAT may have dropped the connection. A failure reopens the
+      // session.
       if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
       throw error
     }
@@ -286,7 +299,10 @@ class RoomSession {
     }
   }
 
-  /** Waits until a keepalive is due or the session is lost. Racing a session-long promise would leak memory. */
+  /**
+   * Waits until a keepalive is due or the session is lost. It avoids `Promise.race`, which leaks memory when it is
+   * called repeatedly with a long-lived promise.
+   */
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       const opened = this.#current

@@ -5,11 +5,16 @@ import { RateLimit } from '../../base/rate-limit.ts'
 export const SETTLED_PAUSE_MS = 60 * 60_000
 export const PAUSE_MIN_MS = 5_000
 export const PAUSE_MAX_MS = 10 * 60_000
-/** The maximum backoff while no server answers. Retries load no server, and an operator may be opening the port. */
+/**
+ * The maximum backoff while no rendezvous server answers. It is short, because such retries put no load on a server,
+ * and an operator may be fixing the firewall.
+ */
 export const UNREACHED_MAX_MS = 30_000
-/** How long the leader or a peer must be missing before that triggers a lookup. A normal election is shorter. */
+/**
+ * How long the leader or a peer must be missing to trigger a rendezvous lookup. It outlasts a normal leader election.
+ */
 export const LOST_MS = 15_000
-/** Rate-limits early lookups, because a powered-off member looks the same as one that cannot find this machine. */
+/** Limits the extra rendezvous lookups that a missing member triggers, because the member may simply be powered off. */
 const EARLY_PER_SECOND = 1 / 600
 const EARLY_AT_ONCE = 3
 
@@ -26,7 +31,9 @@ export class VisitSchedule {
   #isPublished = false
   #isReached = true
   readonly #callers = new Set<string>()
-  /** Since when a peer that had dialled in has been unreachable. Our public address may have changed. */
+  /**
+   * Since when a peer that used to dial this machine has been unreachable, a sign that our public IP may have changed.
+   */
   #missedSince: number | null = null
   readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
   #mustRepublish = false
@@ -47,7 +54,7 @@ export class VisitSchedule {
     return now - this.#settledAt < LOST_MS
   }
 
-  /** Records a lookup's result: whether our addresses were published, and whether any server answered. */
+  /** Records a rendezvous lookup's result: whether our addresses were published, and whether any server answered. */
   visited(isPublished: boolean, isReached: boolean, now: number): void {
     this.#isPublished = isPublished
     this.#isReached = isReached
@@ -57,7 +64,10 @@ export class VisitSchedule {
     this.#failures = isPublished && this.hasCluster(now) ? 0 : this.#failures + 1
   }
 
-  /** Returns the delay until the next lookup. It is short without a cluster, or if peers may need our new address. */
+  /**
+   * Returns the delay until the next rendezvous lookup. The delay is short while this machine has not found its
+   * cluster, or if peers may need its new address.
+   */
   pauseMs(now: number): number {
     if (this.#mustRepublish) return PAUSE_MIN_MS
     if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS

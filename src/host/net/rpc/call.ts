@@ -1,32 +1,33 @@
 /**
- * Declares calls between members. The caller and the handler share one declaration, which gives both their types.
- * Use a PeerCall, unless the call must keep working while other calls, such as log streams, exhaust the shared limits.
+ * Declares RPCs between members. The caller and the handler take their types from the same declaration. Most RPCs are a
+ * PeerCall, and share one set of stream and rate limits. Use a DedicatedCall for an RPC that must keep working when
+ * other RPCs, such as log streams, exhaust those limits.
  */
 
 import type * as z from 'zod'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { RequestType } from './exchange.ts'
 
-/** A call on the shared protocol (protocol.ts). The response is a sequence of JSON items. */
+/** An RPC on the libp2p protocol that most peer RPCs share (protocol.ts). The response is a sequence of JSON items. */
 export interface PeerCall<Request, Item> {
   /** The name of the call on the wire. */
   readonly about: string
   readonly request: z.ZodType<Request>
   readonly item: z.ZodType<Item>
-  /** A caller that collects the response drops the items beyond this number. The default is 1. */
+  /** The maximum number of response items that `itemsFrom` returns. Further items are dropped. The default is 1. */
   readonly itemsMax?: number
-  /** How long a caller that collects the response waits for all of it. The default is 8 seconds. */
+  /** How long `itemsFrom` waits for the complete response. The default is 8 seconds. */
   readonly timeoutMs?: number
   /** Daemons make this call periodically, so it is not logged. */
   readonly isRoutine?: true
-  /** Only servers may call, because the network token alone is enough to become an agent. */
+  /** Only servers may make this call. Agents are less trusted, because anyone with the network token can become one. */
   readonly isForServers?: true
 }
 
-/** A call with a single response, and with its own libp2p protocol, stream limit and rate limit. */
+/** A peer RPC with a single response, and with its own libp2p protocol, stream limit and rate limit. */
 export interface DedicatedCall<Request, Response> extends RequestType<Request, Response> {
   readonly isForServers?: true
-  /** The limit for each calling member. */
+  /** The request rate limit for each calling member. */
   readonly rate?: { readonly perSecond: number; readonly burst: number }
   /** Makes the call long-running: the handler's side sends keepalives, and each one restarts the caller's timeout. */
   readonly keepaliveMs?: number
@@ -34,7 +35,7 @@ export interface DedicatedCall<Request, Response> extends RequestType<Request, R
 
 export const peerCall = <Request, Item>(call: PeerCall<Request, Item>): PeerCall<Request, Item> => call
 
-/** The signal aborts when the caller stops waiting. */
+/** An RPC handler. `signal` aborts when the caller stops waiting for the response. */
 type Run<Request, Result> = (request: Request, signal: AbortSignal, from: NodeId) => Result
 type Items<Item> = AsyncIterable<Item> | Iterable<Item> | Promise<Iterable<Item>>
 

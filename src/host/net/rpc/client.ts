@@ -1,4 +1,4 @@
-/** Makes a call on the shared protocol, and turns its failures into errors that name the member. */
+/** Sends a peer RPC to a member, and turns failures into errors that name the member. */
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
 import { startRequest, viaPeer } from './exchange.ts'
@@ -9,7 +9,7 @@ export interface NamedMember {
   readonly name: string
 }
 
-/** Resolves when the member starts its response. If the signal aborts, the items end without an error. */
+/** Sends an RPC, and resolves when the member starts to respond. An abort ends the response stream without an error. */
 export async function askMember(
   streams: Pick<Streams, 'open'>,
   { id, name }: NamedMember,

@@ -22,10 +22,10 @@ export async function itemsFrom<Request extends object, Item>(
       if (items.length >= itemsMax) break
       items.push(item.parse(each))
     }
-    // An aborted response ends without an error, like a complete one.
+    // Check the signal, because an aborted response ends without an error and would look complete.
     return signal.aborted ? null : items
   }
-  // A handler on this machine may ignore the signal.
+  // Also wait for the abort itself, because an RPC handler on this machine may ignore the signal and never return.
   const { promise: aborted, resolve } = Promise.withResolvers<null>()
   const onAbort = (): void => resolve(null)
   signal.addEventListener('abort', onAbort)

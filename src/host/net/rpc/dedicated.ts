@@ -1,4 +1,4 @@
-/** Serves the calls that have their own protocol, and implements the keepalives of long-running calls. */
+/** Serves the peer RPCs that have their own libp2p protocol, and implements the keepalives of long-running calls. */
 
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'

@@ -14,7 +14,7 @@ export type NamedNode = Pick<StatusNode, 'id' | 'name'>
 
 export interface PeersOptions extends PeerCallServerOptions {
   readonly self: NodeId
-  /** The machines that a call can name, including those that are not members yet. */
+  /** Returns the machines that an RPC can be addressed to, including those that are not members yet. */
   nodes(): readonly NamedNode[]
 }
 
@@ -32,7 +32,10 @@ export type AskPeer = <Request extends object>(
 
 export interface PeerClient {
   readonly ask: AskPeer
-  /** Makes a dedicated call. Rejects if the member is unreachable, refuses the caller or lacks the protocol. */
+  /**
+   * Sends an RPC that has its own libp2p protocol. Rejects if the member is unreachable, refuses or does not support
+   * it.
+   */
   send<Request, Response>(
     id: string,
     call: DedicatedCall<Request, Response>,

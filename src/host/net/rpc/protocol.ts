@@ -30,7 +30,7 @@ export const PEER_CALLS: RequestType<PeerRequest, PeerReply> = {
   codec: jsonCodec({ frameBytesMax: 64 * 1024 }),
   request: peerRequestSchema,
   response: replySchema,
-  // This is enough to follow a few logs while a support archive is collected.
+  // This many concurrent streams are enough to follow a few logs while a support archive is collected.
   streamsMax: 8,
   timeoutMs: 10_000,
 }

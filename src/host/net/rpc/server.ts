@@ -1,4 +1,4 @@
-/** Serves the calls on the shared protocol to members, within limits on rate, time and bandwidth. */
+/** Serves peer RPCs (protocol.ts) to other members, within limits on request rate, duration and bandwidth. */
 
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
@@ -18,7 +18,7 @@ const OPEN_MAX = 32
 const REQUESTS_PER_SECOND = 1
 const REQUESTS_BURST = 30
 const REQUEST_MS = 10_000
-/** At this rate a day of logs transfers in seconds, and most of the bandwidth stays free. */
+/** The bandwidth limit for RPC responses. A day of logs transfers in seconds, and most of the link stays free. */
 const BYTES_PER_SECOND = 2 * 1024 * 1024
 const BYTES_BURST = 8 * 1024 * 1024
 /** The time limit of a response, sized for a long log on a slow link. Requests with `follow` have no limit. */
@@ -159,7 +159,7 @@ async function refuse(conversation: TypedStream, error: unknown): Promise<void> 
   await ended(conversation.stream)
 }
 
-/** Waits for the caller to close the stream, unless it has already half-closed it, which muster's client never does. */
+/** Waits for the caller to close the stream. Returns at once if the caller has already closed its sending side. */
 const ended = async (stream: Stream): Promise<void> => {
   if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_MS)
 }

@@ -1,17 +1,17 @@
-/** Finds other machines that use the shared address: before this server takes it, and while it holds it. */
+/** Detects other machines that use the cluster's virtual IP, both before and after this server assigns it to itself. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { HeldAddress } from './held-address.ts'
 import { findDuplicateMac, isRefused, resolveMacAddress } from './network-interface.ts'
 import { contested, taken } from './problems.ts'
 
-/** How long to wait before trying again when a machine outside the cluster uses the shared address. */
+/** How long to wait before trying again when a machine outside the cluster uses the cluster's virtual IP. */
 const BACKOFF_MS = 30_000
 
-/** A conflict with a machine outside the cluster that uses the shared address. */
+/** A conflict with a machine outside the cluster that uses the cluster's virtual IP. */
 interface Conflict {
-  /** The time before which this machine does not try to take the address. */
+  /** The time before which this machine does not try to take the virtual IP. */
   readonly freeUntil: number
-  /** The time until which the problem is reported. Each new detection extends it. */
+  /** The time until which the IP address conflict is reported. Each new detection extends this time. */
   readonly until: number
   readonly problems: readonly HostProblem[]
 }
@@ -22,7 +22,7 @@ export class AddressConflicts {
   #conflict = NO_CONFLICT
   #duplicateProblems: readonly HostProblem[] = []
 
-  /** Whether this server is backing off because a machine outside the cluster uses the address. */
+  /** Whether this server is backing off because a machine outside the cluster uses the virtual IP. */
   get isKeptFree(): boolean {
     return performance.now() < this.#conflict.freeUntil
   }
@@ -31,19 +31,22 @@ export class AddressConflicts {
     return performance.now() < this.#conflict.until ? this.#conflict.problems : []
   }
 
-  /** The problems to report while both this server and another machine use the address. */
+  /** The problems to report while both this server and another machine use the virtual IP. */
   get rivalProblems(): readonly HostProblem[] {
     return this.#duplicateProblems
   }
 
-  /** Probes the LAN for the address, and starts backing off if another machine answers. */
+  /** Probes the LAN for the virtual IP, and starts backing off if another machine answers. */
   async isTaken(address: string, card: string): Promise<boolean> {
     const mac = await resolveMacAddress(address, card)
     if (mac !== null) this.#backOff(address, mac)
     return mac !== null
   }
 
-  /** Checks for duplicates. Returns `refused` if the kernel found one, or `moved` if the address was released. */
+  /**
+   * Checks whether another machine uses the virtual IP. Returns `refused` if the kernel's duplicate address detection
+   * failed, or `moved` if this server has released the address in the meantime.
+   */
   async checkForDuplicate(held: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
     const mine = held.placed
     if (mine === null) return 'moved'

@@ -1,4 +1,6 @@
-/** Assigns the shared address to a network interface for the duration of a lease, and renews and announces it. */
+/**
+ * Assigns the cluster's virtual IP to a network interface while this server holds the lease, and announces it by ARP.
+ */
 import { networkInterfaces } from 'node:os'
 import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -11,9 +13,9 @@ const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
 const KERNEL_MS = 250
 
 type Outcome =
-  /** The address was already on the interface, or too little of the lease is left to assign it. */
+  /** The virtual IP was already on the interface, or too little of the lease is left to assign it. */
   | { readonly kind: 'unchanged' }
-  /** The address was assigned. `isLate` means that the lease expired meanwhile, so it was not announced. */
+  /** The virtual IP was assigned. `isLate` means that the lease expired meanwhile, so no ARP announcement was sent. */
   | { readonly kind: 'set'; readonly isLate: boolean }
   | { readonly kind: 'failed'; readonly fault: string }
 
@@ -30,7 +32,7 @@ export class HeldAddress {
     this.#placed = this.#kept.read()
   }
 
-  /** The address that this or an earlier daemon run assigned. The kernel may have expired it since. */
+  /** The virtual IP that this or an earlier daemon run assigned. The kernel may have expired it since. */
   get placed(): PlacedAddress | null {
     return this.#placed
   }
@@ -39,12 +41,14 @@ export class HeldAddress {
     return this.#placed !== null && isOn(this.#placed.address)
   }
 
-  /** Takes over an address that an earlier daemon run left on the interface. */
+  /** Takes over a virtual IP that an earlier daemon run left on the interface. */
   adopt(found: PlacedAddress): void {
     this.#placed ??= found
   }
 
-  /** Assigns or renews the address on interface `card` until the lease ends (monotonic milliseconds). */
+  /**
+   * Assigns or renews the virtual IP on the interface named `card`. `until` is the lease's end on the monotonic clock.
+   */
   async hold(address: string, card: string, until: number): Promise<Outcome> {
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
@@ -58,7 +62,7 @@ export class HeldAddress {
     if (fault !== null) return { kind: 'failed', fault }
     this.#placed = { address, card }
     this.#log('info', 'address.set', { address, card })
-    // If the daemon stalled past the lease's end, announcing would steal traffic from the new lease holder.
+    // Do not announce the virtual IP if the lease has expired meanwhile, because another server may hold it now.
     if (performance.now() >= until) return { kind: 'set', isLate: true }
     this.announce()
     this.#endAnnouncements()
@@ -78,7 +82,7 @@ export class HeldAddress {
     await this.#kept.forget()
   }
 
-  /** Stops renewing and announcing. The address stays on the interface until its lease expires. */
+  /** Stops renewing and announcing the virtual IP. The address stays on the interface until its lease expires. */
   async leave(): Promise<void> {
     this.#endAnnouncements()
     await this.#renewals.stop()

@@ -1,4 +1,7 @@
-/** Records the shared address and its interface (`card`) on a sole server, where the address outlives the daemon. */
+/**
+ * Records the virtual IP and its network interface on disk. A cluster's only server needs this record to remove the
+ * address later, because there the address does not expire when the daemon stops.
+ */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -10,7 +13,7 @@ import { removeAddress } from './network-interface.ts'
 const keptSchema = z.strictObject({ address: z.string(), card: z.string() })
 export type PlacedAddress = Readonly<z.infer<typeof keptSchema>>
 
-/** Removes the recorded shared address from its interface. Returns the address, or null if none is recorded. */
+/** Removes the recorded virtual IP from its interface. Returns the address, or null if none is recorded. */
 export async function removeKeptAddress(stateDirectory: string): Promise<string | null> {
   const kept = keptFile(stateDirectory).read()
   if (kept !== null) await removeAddress(kept.address, kept.card)

@@ -53,7 +53,7 @@ async function queryIp<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | 
 const asRange = (address: string): string => `${address}/${isIPv6(address) ? 128 : 32}`
 
 export type AddressPlace =
-  /** The address belongs on the network interface `card`. `isSet` means that muster has already assigned it. */
+  /** The virtual IP belongs on the interface named `card`. `isSet` means that muster has already assigned it. */
   | { readonly kind: 'card'; readonly card: string; readonly isSet: boolean }
   | { readonly kind: 'own'; readonly card: string }
   | { readonly kind: 'none' }
@@ -63,7 +63,8 @@ export async function placeOf(address: string): Promise<AddressPlace> {
   for (const { ifname, addr_info } of held) {
     const found = addr_info.find(({ local }) => local === address)
     if (ifname === undefined || found === undefined) continue
-    // muster marks its address as deprecated. For IPv6 that also stops the kernel from using it as a source address.
+    // Recognise muster's virtual IP by the `deprecated` flag that muster sets on it. For IPv6, the flag also stops the
+    // kernel from using the virtual IP as a source address.
     const isShared = found.deprecated === true && found.prefixlen === (isIPv6(address) ? 128 : 32)
     return isShared ? { kind: 'card', card: ifname, isSet: true } : { kind: 'own', card: ifname }
   }
@@ -139,17 +140,17 @@ export class Renewals {
   }
 }
 
-/** Removes the address. Throws if the interface still has it, because no other server may take it over then. */
+/** Removes the virtual IP from the interface. Throws if that fails, so that no other server assigns a duplicate. */
 export async function removeAddress(address: string, device: string): Promise<void> {
   const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', device])
   if (ok) return
-  // The deletion also fails harmlessly if the address has already expired or the interface is gone.
+  // Check whether the address remains, because deletion also fails if it has expired or the interface is gone.
   const held =
     (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', device)) ?? []
   if (held.some(({ addr_info }) => addr_info.length > 0)) throw new Error(stderr.trim())
 }
 
-/** Long enough for two ARP or neighbour discovery requests, which the kernel sends one second apart. */
+/** The timeout for resolving a MAC address. It allows for two ARP or neighbour discovery requests, one second apart. */
 const ANSWER_MS = 1_200
 const POLL_MS = 100
 
@@ -166,7 +167,10 @@ export async function resolveMacAddress(address: string, device: string): Promis
   return null
 }
 
-/** How long a duplicate check waits. The kernel ignores replies in a neighbour entry's first second, then retries. */
+/**
+ * How long to wait for an ARP reply when checking for a duplicate IP. It must cover the kernel's second request,
+ * because the kernel ignores replies during a neighbour entry's first second.
+ */
 const DUPLICATE_CHECK_MS = 2_000
 
 /**
@@ -181,7 +185,10 @@ export async function isRefused(address: string, device: string): Promise<boolea
   return held.some(({ addr_info }) => addr_info.some(({ dadfailed }) => dadfailed === true))
 }
 
-/** Returns the MAC address of another machine that also uses this IPv4 address. IPv6 prevents duplicates itself. */
+/**
+ * Returns the MAC address of another machine that also uses this IPv4 address. IPv6 needs no such check, because it has
+ * duplicate address detection.
+ */
 export async function findDuplicateMac(address: string, device: string): Promise<string | null> {
   if (isIPv6(address)) return null
   // Packets to a local address never leave the machine. To send an ARP request anyway, add a neighbour entry with the
@@ -221,9 +228,9 @@ async function sendGratuitousArp(address: string, device: string): Promise<boole
 }
 
 /**
- * Makes the kernel broadcast an ARP request from the shared address, by sending a packet to an unresolved neighbour.
- * This machine must send no other traffic to that neighbour. Otherwise the kernel resolves it from the primary address
- * first, and clients keep using the previous lease holder for up to half a minute.
+ * Makes the kernel broadcast an ARP request from the virtual IP, by sending a packet to a neighbour that is not in the
+ * ARP cache. This machine must send no other traffic to that neighbour. Otherwise the ARP request would come from the
+ * primary address, and clients would keep sending to the previous server for up to half a minute.
  */
 async function triggerArpRequest(address: string, device: string): Promise<void> {
   const known = (await queryIp(neighboursSchema, '-4', 'neighbour', 'show', 'dev', device)) ?? []
@@ -235,7 +242,7 @@ async function triggerArpRequest(address: string, device: string): Promise<void>
   const quiet = neighboursOf(address, networks).find((each) => !used.has(each))
   if (quiet === undefined) return
   await sendFrom(address, quiet)
-  // Delete the neighbour entry, because the kernel keeps it for a long time and unresolved neighbours would run out.
+  // Delete the ARP cache entry, so that the next announcement can trigger an ARP request for this neighbour again.
   await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', device])
 }
 
@@ -266,7 +273,7 @@ async function sendFrom(source: string | null, to: string): Promise<void> {
     await once(socket, 'listening')
     await new Promise<void>((resolve) => socket.send(new Uint8Array(1), DISCARD, to, () => resolve()))
   } catch {
-    // The source address was removed in the meantime.
+    // Ignore the error, which means that the source address was removed in the meantime.
   } finally {
     socket.close()
   }

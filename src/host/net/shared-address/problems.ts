@@ -1,11 +1,11 @@
-/** Defines the problems that a server reports about the shared address. */
+/** Defines the problems that a server reports about the shared address (the cluster's virtual IP). */
 import type { HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =
   'If kube-vip on a server uses the address: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
 
-/** Reports that another machine already uses the shared address. `mac` is null if unknown. */
+/** Reports that another machine already uses the cluster's virtual IP. `mac` is null if unknown. */
 export const taken = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
   severity: 'error',

@@ -1,4 +1,7 @@
-/** Keeps the shared address on an interface while this server holds its lease (core/shared-address/lease.ts). */
+/**
+ * Keeps the shared address (the cluster's virtual IP) on an interface while this server holds its lease
+ * (core/shared-address/lease.ts).
+ */
 import { isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,15 +19,18 @@ import { type AddressPlace, isLeased, placeOf } from './network-interface.ts'
 import { notSet, outside, ownAddress } from './problems.ts'
 
 const CHECK_MS = 10_000
-/** How long a stopping daemon waits for another server to take over the address. */
+/** How long a stopping daemon waits for another server to take over the virtual IP. */
 const HAND_OVER_MS = 1_500
 const FLUSH_MS = 250
-/** The interval of the duplicate check. Each check re-announces the address, for routers that missed a failover. */
+/**
+ * How often to check whether another machine uses the virtual IP. Each check also announces the address again, for
+ * routers that missed a failover.
+ */
 const DUPLICATE_CHECK_MS = 30_000
 
 interface Parts {
   readonly stateDirectory: string
-  /** The address in the plan on disk, or null. */
+  /** The cluster's virtual IP according to the plan stored on disk, or null if there is none. */
   readonly expected: string | null
   readonly log: WriteLog
   readonly onFacts: (facts: AddressFacts) => void
@@ -32,9 +38,9 @@ interface Parts {
 
 export interface SharedAddress {
   apply(order: AddressOrder): void
-  /** Requests a handover from the core by calling `ask`, and waits for another server to take the address. */
+  /** Calls `ask` to request a handover of the virtual IP, and waits for another server to take the address. */
   handOver(ask: () => void): Promise<void>
-  /** Stops the controller. With `keep`, the address stays assigned until its lease expires. */
+  /** Stops the controller. With `keep`, the virtual IP stays assigned until its lease expires. */
   stop(keep: boolean): Promise<void>
 }
 
@@ -61,7 +67,7 @@ class AddressController implements SharedAddress {
   #checkedAddress: string | null = null
   /** Whether the interface's primary address comes from DHCP. */
   #isDhcp = false
-  /** Whether `ip` failed to assign the address. The server offers to hold it again after the next check. */
+  /** Whether `ip` failed to assign the virtual IP. If so, this server is ineligible until its next interface check. */
   #fails = false
 
   constructor(parts: Parts) {
@@ -77,7 +83,7 @@ class AddressController implements SharedAddress {
 
   async handOver(ask: () => void): Promise<void> {
     const order = this.#order
-    // There is nothing to hand over if this server does not hold the address or is the only server.
+    // There is nothing to hand over if this server does not hold the virtual IP or is the only server.
     if (
       this.#held.placed === null ||
       order === null ||
@@ -88,7 +94,8 @@ class AddressController implements SharedAddress {
     ask()
     const until = performance.now() + HAND_OVER_MS
     while (this.#held.placed !== null && performance.now() < until) await sleep(20)
-    // Let the release reach the other servers before disconnecting, or the address would stay unassigned for seconds.
+    // Wait until the other servers have been told that the virtual IP is free. Otherwise it would stay unassigned until
+    // its lease expires.
     await sleep(FLUSH_MS)
   }
 
@@ -102,7 +109,7 @@ class AddressController implements SharedAddress {
 
   async #begin(): Promise<Controller> {
     const left = this.#held.placed
-    // Remove a leftover address if the plan's shared address changed while the daemon was down.
+    // Remove a leftover address if the cluster's virtual IP was changed while the daemon was down.
     if (left !== null && left.address !== this.#parts.expected) await this.#remove().catch(() => undefined)
     return { isCoalesced: true, reconcile: () => this.#pass().then(() => CHECK_MS) }
   }
@@ -140,7 +147,7 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // Acknowledge only orders to release the address, so that lease renewals do not each cause a report.
+      // Acknowledge only requests to release the virtual IP, so that a lease renewal does not trigger a status report.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),
@@ -169,13 +176,14 @@ class AddressController implements SharedAddress {
   async #hold(address: string, isFirst: boolean): Promise<void> {
     if (this.#place.kind !== 'card' || this.#conflicts.isKeptFree) return
     const { card } = this.#place
-    // The kernel deletes an IPv6 address that fails duplicate address detection.
+    // Check for a conflict before the first assignment, and also if an IPv6 address has disappeared, because the kernel
+    // deletes an address that fails duplicate address detection.
     const mayBeTaken = isFirst || (this.#held.placed !== null && isIPv6(address))
     if (mayBeTaken && !isOn(address) && (await this.#conflicts.isTaken(address, card))) {
       this.#problems = this.#conflicts.strangerProblems
       return
     }
-    // Read the order again, because the lease may have been renewed or ended during the conflict check.
+    // Read the desired state again, because the lease may have been renewed or ended during the conflict check.
     const order = this.#order
     if (order?.address !== address || typeof order.hold === 'string') return
     this.#problems = []
@@ -191,7 +199,9 @@ class AddressController implements SharedAddress {
     this.#conflicts.forgetRival()
   }
 
-  /** Checks whether another machine uses the address. That cannot be prevented, so report it and re-announce. */
+  /**
+   * Checks whether another machine also uses the virtual IP. If so, reports the conflict and announces the IP again.
+   */
   #checkDuplicate(): void {
     this.#conflicts
       .checkForDuplicate(this.#held)
@@ -212,8 +222,8 @@ class AddressController implements SharedAddress {
 }
 
 /**
- * Whether the interface has a primary address besides the shared one. When a DHCP lease is lost, the shared address
- * stays on the interface, but replies no longer have a route to the LAN.
+ * Whether the interface has a primary address besides the virtual IP. When a DHCP lease is lost, the virtual IP stays
+ * on the interface, but replies no longer have a route to the LAN.
  */
 const isInNetwork = (card: string, shared: string): boolean =>
   (networkInterfaces()[card] ?? []).some(

@@ -1,4 +1,7 @@
-/** Builds the self-description in this machine's node record. Peers validate only its format, not its truth. */
+/**
+ * Builds the description of this machine that is announced to peers, such as its name, CPUs and memory. Peers can
+ * validate only the format of these values.
+ */
 import { availableParallelism, hostname, totalmem } from 'node:os'
 import type { Claim } from '../../../core/base/record.ts'
 import type { Settings } from '../../../core/base/settings.ts'
@@ -16,7 +19,7 @@ export function machineClaim(identity: Identity, settings: Settings): Claim {
   }
 }
 
-/** Converts a host name to a DNS label for use as the node name. The core makes the name unique. */
+/** Converts a host name to a DNS label for use as the node name. Duplicate names are resolved later. */
 export function nodeName(host: string): string {
   const label = host
     .split('.')[0]

@@ -66,8 +66,8 @@ function publicKeyCache(): (id: NodeId) => KeyObject | null {
 }
 
 /**
- * Encrypts to a recipient's public key. A malicious peer's key may be invalid (not 32 bytes, or a point of small
- * order). The result is then empty and cannot be decrypted.
+ * Encrypts to a recipient's public key. Returns an empty result if the key is invalid (not 32 bytes, or a point of
+ * small order), as a malicious peer's key may be.
  */
 function seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entropy: Uint8Array): Uint8Array {
   if (entropy.length !== KEY_LENGTH) throw new RangeError(`entropy is 32 bytes, not ${entropy.length}`)
@@ -136,7 +136,9 @@ const ed25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('70', raw.subarr
 
 const x25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('6e', raw)
 
-/** Derives the public key from any 32 bytes (RFC 7748 §5). Uses OpenSSL, as JavaScript takes 20 ms on first use. */
+/**
+ * Derives an X25519 public key (RFC 7748 §5). It uses OpenSSL, because a JavaScript version takes 20 ms on first use.
+ */
 export const x25519PublicKey = (raw: Uint8Array): Uint8Array =>
   new Uint8Array(rawPublicKey(x25519PrivateKey(raw)))
 

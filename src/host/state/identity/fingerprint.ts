@@ -1,7 +1,7 @@
 /**
- * Distinguishes this machine from one with a copy of its disk. The fingerprint is the DMI product UUID, or else the
- * machine ID, which a disk copy duplicates. Component serial numbers add evidence (core/membership/hardware-ids.ts).
- * Vendors' placeholder UUIDs are ignored, because skipping the check is better than a wrong result.
+ * Identifies this machine's hardware, to detect a copied or moved disk. The fingerprint is the DMI product UUID.
+ * Without one it is the machine ID, which cannot reveal a copy. Serial numbers of components give further evidence
+ * (core/membership/hardware-ids.ts). Placeholder UUIDs are ignored, because many machines share them.
  */
 
 import { hash } from 'node:crypto'

@@ -23,7 +23,10 @@ import {
 } from '../mesh-timing.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
-/** The maximum number of turns in one hole punching attempt, including a last one that only acknowledges a probe. */
+/**
+ * The maximum number of turns in one hole punching attempt, in which the two machines alternate in sending probes. The
+ * last turn only acknowledges a probe.
+ */
 const TURNS_MAX = 6
 
 export interface EndpointControl {
@@ -57,7 +60,7 @@ export class HolePunching {
   #heard = false
   readonly #queue = new SerialQueue()
   #steps = 0
-  /** The number of the last turn received from the peer, or Infinity once the peer has ended the attempt. */
+  /** The sequence number of the peer's last hole punching message, or Infinity once the peer has ended the attempt. */
   #lastTurn = 0
   #begunAt = Number.NEGATIVE_INFINITY
 
@@ -87,10 +90,11 @@ export class HolePunching {
     })
   }
 
-  /** Handles a hole punching message. Repeated turns are ignored, so the peer cannot cause unbounded work. */
+  /** Handles a hole punching message. Repeated messages are ignored, so the peer cannot cause unbounded work. */
   take(message: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
     const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
-    // Require only half the minimum interval, because this message may have travelled faster than the previous one.
+    // Accept a new hole punching attempt after half the minimum interval, because network jitter can make two attempts
+    // arrive closer together than they were sent.
     const isTimely =
       turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isUnderWay && turn > this.#lastTurn
     if (!isTimely) return
@@ -120,7 +124,7 @@ export class HolePunching {
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // Skip the check in turn 1, when WireGuard's endpoint may still be an old direct address.
+    // Do not check for direct packets in the first turn, because a stale direct endpoint would look like a success.
     const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard
@@ -135,7 +139,7 @@ export class HolePunching {
     this.#handOver(turn + 1, hears)
   }
 
-  /** Passes the turn to the peer, and restarts the timeout so that the peer gets the full time. */
+  /** Tells the peer to send its hole punching probes next, and restarts the timeout. */
   #handOver(turn: number, heard: boolean): void {
     if (!this.isUnderWay) return
     this.#wait()
@@ -175,7 +179,7 @@ export class HolePunching {
   }
 
   #enqueue(step: () => Promise<void>): void {
-    // A failed step only ends this attempt. The mesh reconciler reports failures of `wg`.
+    // A failed step ends this hole punching attempt without an error, because mesh.ts already reports `wg` failures.
     this.#steps += 1
     void this.#queue.run(async () => {
       try {

@@ -24,12 +24,12 @@ import {
 import { Observers } from './observers.ts'
 
 const ROUND_MS = 3_000
-/** Limits changes of the advertised public endpoints to one in five minutes, because every member tries them. */
+/** The advertised public endpoints change at most once in five minutes, because every member reacts to each change. */
 const CHANGES_PER_SECOND = 1 / 300
 const CHANGES_AT_ONCE = 3
-/** How long peers' observed endpoints are cached. Many peers may ask at once, and each refresh runs `wg`. */
+/** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
 const CACHE_MS = 1_000
-/** The shorter cache lifetime if the requesting peer is not in the cache, because its path may be very new. */
+/** The shorter lifetime of the endpoint cache if it lacks the requesting peer, which may have only just connected. */
 const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200
 
@@ -151,7 +151,8 @@ export function watchObservedAddress(
       const peers = network.connected()
       for (const peer of nats.keys()) if (!peers.includes(peer)) nats.delete(peer)
       const now = peers.toSorted().join()
-      // Restart only if there are no observations. Peer churn in a large cluster does not mean that the NAT changed.
+      // When the set of peers changes, restart the discovery of our public endpoint only if no peer has reported it
+      // yet. Peers come and go constantly in a large cluster, which does not mean that our NAT has changed.
       if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
       lastPeers = now
       const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
@@ -163,8 +164,8 @@ export function watchObservedAddress(
 
   return {
     moved: (own) => {
-      // Peers keep reporting the former address for a while. Advertising it as a public endpoint would leave a site
-      // without a mesh for three minutes after a subnet change.
+      // Remember this machine's previous endpoints, because peers keep reporting them for a while. Mistaking one for a
+      // public endpoint would break the site's mesh for three minutes after a subnet change.
       for (const endpoint of endpointsAt(addresses, meshPort))
         former.set(endpoint, performance.now() + KEPT_MS)
       for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)

@@ -21,11 +21,17 @@ export interface PublicEndpoints {
 
 export const NO_PUBLIC_ENDPOINTS: PublicEndpoints = { endpoints: [], nat: null }
 const ENDPOINTS_MAX = 4
-/** How long an observation stays valid. It is long because only a few of hundreds of peers are asked at a time. */
+/**
+ * How long a peer's report of this machine's public endpoint stays valid. The time is long, because each peer of a
+ * large cluster is asked only rarely.
+ */
 export const KEPT_MS = 2 * 60 * 60_000
 const KEPT_MAX = 512
 
-/** Keeps every peer's latest observation, because the few peers asked in one round may all be on the same LAN. */
+/**
+ * Stores the endpoint at which each peer last saw this machine. Reports are kept across query rounds, because the few
+ * peers asked in one round may all be on this machine's LAN and not see its public endpoint.
+ */
 export class ObservedEndpoints {
   readonly #endpoints = new LatestByObserver()
   readonly #dialled = new LatestByObserver()
@@ -52,14 +58,17 @@ interface SeenAddress {
 class LatestByObserver {
   readonly #seen = new Map<string, SeenAddress>()
 
-  /** Records an observation. Null does not erase the previous one, because packets may be taking another path. */
+  /**
+   * Records the endpoint at which a peer sees this machine. Null keeps the peer's previous report, because the peer may
+   * just be receiving our packets over another path.
+   */
   add(peer: string, place: string | null, now: number): void {
     if (place === null) return
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // Drop observations of the former address once two peers report the change, because one peer could lie. If just one
-    // other peer saw that address, one report suffices: that peer may be off and would be trusted for hours.
+    // Forget this machine's previous public endpoint once two peers report that it has changed, because one could lie.
+    // One report suffices if only one other peer saw the previous endpoint, because that peer may be off for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
@@ -85,7 +94,8 @@ export function publicEndpoints(
     endpoint === null || own.has(endpoint) ? [] : [endpoint],
   )
   const [byEndpoint, byIp] = [counted(seen), counted(seen.map(ipIn))]
-  // Require a majority per IP address, so that one peer that lies or uses another route has no effect.
+  // Accept an endpoint only if most reports for its IP address agree on the port, so that one peer that lies or uses
+  // another route has no effect.
   const steady = seen.filter((each) => 2 * (byEndpoint.get(each) ?? 0) > (byIp.get(ipIn(each)) ?? 0))
   // A router that forwards the libp2p TCP port probably forwards the WireGuard UDP port too.
   const opened = observations.flatMap(({ dialled }) =>

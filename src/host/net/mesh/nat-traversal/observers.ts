@@ -1,13 +1,21 @@
 /** Chooses the peers to ask for this machine's public endpoint. It picks few, as each must run `wg` to answer. */
 import type { NodeId } from '../../../../core/base/ids.ts'
 
-/** The number of peers asked per round. Two answers reveal a symmetric NAT, but some peers cannot answer. */
+/**
+ * How many peers are asked for this machine's public endpoint per round. Two answers are enough to detect a symmetric
+ * NAT, but some peers cannot answer.
+ */
 const ASKED = 4
-/** After an address change, peers are asked in every round for this many rounds (one minute). */
+/** After an address change, peers are asked for our public endpoint in this many consecutive rounds (one minute). */
 const EAGER_ROUNDS = 20
-/** In steady state, peers are asked once in this many rounds (five minutes) to detect router or ISP changes. */
+/**
+ * In steady state, peers are asked for our public endpoint once in this many rounds (five minutes) to detect router or
+ * ISP changes.
+ */
 const QUIET_ROUNDS = 100
-/** The maximum number of queries to a peer with a new direct path. Its first answers may be lost or stale. */
+/**
+ * How many times a peer with a new direct path is asked for our public endpoint. Early answers may be lost or stale.
+ */
 const DIRECT_TRIES = 10
 
 export class Observers {
@@ -16,7 +24,7 @@ export class Observers {
   readonly #asked = new Map<NodeId, number>()
   /** The peers that have reported this machine's endpoint since the last address change. */
   readonly #seeing = new Set<NodeId>()
-  /** The number of queries sent to each peer since its path became direct. */
+  /** How many times each peer has been asked for our public endpoint since the mesh path to it became direct. */
   readonly #tries = new Map<NodeId, number>()
 
   restart(): void {
@@ -34,7 +42,7 @@ export class Observers {
   }
 
   /**
-   * Returns the peers to ask in this round.
+   * Returns the peers to ask for this machine's public endpoint in this round.
    * @param hasRouter whether a NAT has been detected. If not, asking one peer at a time is enough to detect a new one
    * @param direct the peers to which the mesh has a direct path
    */
@@ -52,7 +60,10 @@ export class Observers {
     return next
   }
 
-  /** Picks direct peers that have not reported yet. A path may come up late, for example after manual approval. */
+  /**
+   * Picks directly reachable peers that have not yet reported this machine's endpoint. This covers paths that come up
+   * after the initial queries, for example because a machine had to wait for approval.
+   */
   #late(direct: readonly NodeId[]): readonly NodeId[] {
     const triesOf = (peer: NodeId): number => this.#tries.get(peer) ?? 0
     const next = direct

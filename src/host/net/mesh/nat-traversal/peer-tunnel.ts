@@ -40,7 +40,7 @@ export class PeerTunnel {
   #isOpening = false
   #failures = 0
   #retryAt = 0
-  /** Whether the peer was disconnected at the last attempt. If so, a new connection cuts the backoff short. */
+  /** Whether the last attempt to open the tunnel found the peer disconnected. If so, a reconnect triggers a retry. */
   #isUnconnected = false
   #openedAt = Number.NEGATIVE_INFINITY
 
@@ -75,7 +75,10 @@ export class PeerTunnel {
     return this.#isOver ? null : this.#tunnel
   }
 
-  /** Whether this machine has the smaller ID. That side starts hole punching and wins simultaneous opens. */
+  /**
+   * Whether this machine has a smaller ID than the peer. The side with the smaller ID starts hole punching, and its
+   * stream is kept if both sides open a tunnel at once.
+   */
   get isLeading(): boolean {
     return this.#ports.network.id < this.#peer
   }

@@ -59,7 +59,7 @@ export class TcpTunnel {
     this.#ports = ports
     this.endpoint = `${LOOPBACK}:${socket.address().port}`
     socket.on('message', this.#toPeer)
-    // The socket gets ECONNREFUSED while the WireGuard interface is still being created.
+    // Only count errors, because ECONNREFUSED is expected while the WireGuard interface is still being created.
     socket.on('error', () => ports.count('mesh.relay.refused'))
   }
 
@@ -105,8 +105,8 @@ export class TcpTunnel {
         stream.abort(error as Error)
       }
     })
-    // Flush after the connection's other streams, so that busy mesh traffic cannot starve them. By then it is also
-    // known whether this stream's send window is open.
+    // Defer the flush by two microtasks, so that the connection's other streams write first and mesh traffic cannot
+    // starve them. The delay also lets libp2p update whether this stream is writable.
     stream.addEventListener('drain', () => queueMicrotask(() => queueMicrotask(this.#flush)))
     stream.addEventListener('remoteCloseWrite', () => stream.abort(new Error('the peer ended the stream')))
     stream.addEventListener('close', lost)
@@ -118,7 +118,9 @@ export class TcpTunnel {
     return this.#udp?.isOpen ?? false
   }
 
-  /** Starts relaying datagrams over UDP with tickets from `ticket`, or stops doing so if `ticket` is null. */
+  /**
+   * Starts sending datagrams through a UDP relay, whose access tickets come from `ticket`. Null stops using the relay.
+   */
   relayByUdp(ticket: (() => Promise<RelayTicket | null>) | null): void {
     this.#udp?.close()
     this.#udp =

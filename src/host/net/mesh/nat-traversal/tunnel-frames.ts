@@ -10,7 +10,7 @@ const LENGTH_BYTES = 2
 const DATAGRAM_MIN = 32
 
 export type TunnelMessage =
-  /** Asks the machine with the smaller ID to start hole punching. */
+  /** Asks the peer to start hole punching, which only the machine with the smaller ID may do. */
   | { readonly kind: 'please' }
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
   | { readonly kind: 'over'; readonly direct: boolean }

@@ -25,9 +25,12 @@ import { pingKind, pingWith, pongTo, ticketIn } from './udp-relay-pings.ts'
 import type { RelayTicket } from './udp-relay-tickets.ts'
 
 interface UdpRelayClientPorts {
-  /** Requests a relay ticket. Returns null if the connection is not relayed. Throws if the relay has no UDP. */
+  /**
+   * Requests an access ticket for the UDP relay. Returns null if the connection to the peer is not relayed, and throws
+   * if the relay does not support UDP.
+   */
   ticket(): Promise<RelayTicket | null>
-  /** Called when an attempt starts, so that the peer can be told to start pinging too. */
+  /** Called when an attempt to use the UDP relay starts, so that the peer can be told to start pinging too. */
   onTry(): void
   onChange(): void
   onDatagram(datagram: Uint8Array): void
@@ -56,7 +59,9 @@ export class UdpRelayClient {
     this.#socket?.send(datagram)
   }
 
-  /** Cuts the retry backoff short because the peer has started pinging. */
+  /**
+   * Retries the UDP relay without waiting for the backoff. Called when the peer has started pinging through the relay.
+   */
   wake(): void {
     this.#waking.abort()
   }

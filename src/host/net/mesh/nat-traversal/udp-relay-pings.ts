@@ -1,6 +1,7 @@
 /**
- * Encodes the pings that clients send through a UDP relay to present their ticket. Pings begin with byte 0, and
- * WireGuard messages with 1 to 4. A pong is the same size as its ping, which prevents amplification attacks.
+ * Encodes the pings that clients send through a UDP relay to authenticate with their access ticket. Pings begin with
+ * byte 0, and WireGuard messages with 1 to 4. A pong is the same size as its ping, which prevents amplification
+ * attacks.
  */
 
 const PING = 1

@@ -68,7 +68,7 @@ export async function openUdpRelaySockets(
         sockets.set(name, socket)
         serve(socket, name, sockets, options)
       } catch (error) {
-        // The TCP listener already reports other errors, such as missing IPv6 support.
+        // Record only port conflicts, because the TCP listener already reports other errors, such as missing IPv6.
         if (errorCode(error) === 'EADDRINUSE') refused.add(local.port)
       }
     }

@@ -18,7 +18,11 @@ export interface RelayTicket {
   readonly ticket: Uint8Array
 }
 
-/** Answers a ticket request. `port` is null without a UDP relay. `issue` gets the other peer, and may return null. */
+/**
+ * Responds to a client's request for an access ticket to the UDP relay.
+ * @param port the relay's UDP port, or null if this machine does not relay UDP
+ * @param issue creates a ticket for traffic to the given peer, or returns null to refuse
+ */
 export const issueTicket = (
   stream: Stream,
   port: number | null,

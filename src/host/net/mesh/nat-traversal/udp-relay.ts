@@ -1,4 +1,7 @@
-/** Routes UDP datagrams between pairs of members, like TURN. A client's address is the last source of its ticket. */
+/**
+ * Forwards UDP datagrams between pairs of members, like a TURN server. Each client identifies itself with a ticket, and
+ * receives datagrams at the address from which it last sent that ticket.
+ */
 import { randomBytes } from 'node:crypto'
 import { RELAYED_MAX, type RelayBudget, type RelayShare } from '../../p2p/relay/relay-budget.ts'
 import { TICKET_BYTES } from './udp-relay-pings.ts'
@@ -6,7 +9,7 @@ import { TICKET_BYTES } from './udp-relay-pings.ts'
 const CLIENTS_MAX = 2 * RELAYED_MAX
 /** A client expires after this long without a ping, because its address may then belong to another machine. */
 const CLIENT_TIMEOUT_MS = 60_000
-/** The ping interval of an idle relay client. Many NATs drop a mapping after 30 s. */
+/** The ping interval of an idle UDP relay client. It is below the 30 s after which many NATs drop a mapping. */
 export const UDP_QUIET_MS = 15_000
 
 export interface UdpAddress {

@@ -7,7 +7,7 @@ import ipaddr from 'ipaddr.js'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { NetworkError } from '../errors.ts'
 
-/** The same port as memberlist and Serf use, so existing firewall presets cover it. */
+/** The default peer-to-peer port. memberlist and Serf use the same port, so existing firewall presets cover it. */
 export const DEFAULT_PORT = 7946
 
 const ADDRESS_TEXT_MAX = 512

@@ -84,7 +84,10 @@ function virtualIps(interfaces: Interfaces): Set<string> {
 /** Whether the CIDR is an IPv4 /32. IPv6 does not count, because ordinary DHCPv6 addresses are /128. */
 const isHostRoute = (cidr: string): boolean => cidr.endsWith('/32') && !cidr.includes(':')
 
-/** Whether the LAN overlaps a pod or Service range. Kubernetes cannot start then, but peers must still connect. */
+/**
+ * Whether the LAN overlaps a pod or Service range. Addresses in such a range must stay dialable, so that peers can
+ * connect even though Kubernetes cannot start.
+ */
 const isOwnLan = (range: string, interfaces: Interfaces): boolean =>
   Object.entries(interfaces).some(
     ([name, list]) => !isVirtualInterface(name) && list?.some(({ address }) => isInCidr(address, range)),

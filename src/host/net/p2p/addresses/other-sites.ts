@@ -10,14 +10,17 @@ const LOCAL: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqu
 export const isPrivateIp = (ip: string): boolean =>
   ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
 
-/** How long to wait for servers after a power cut. A server that is not back by then is probably staying off. */
+/** How long to wait for servers to return after a power cut before assuming that they are staying off. */
 const RETURN_MS = 10 * 60_000
 
 export class ServersElsewhere {
   readonly #elsewhere = new Map<NodeId, boolean>()
   #firstCheckAt: number | null = null
 
-  /** Unseen servers count as local for ten minutes, as k3s can drop a node address later but cannot add one. */
+  /**
+   * Whether all other servers are at other sites. For the first ten minutes, a server that has not connected yet counts
+   * as local. That is the safe choice, because k3s can drop a node's LAN address later but cannot add it.
+   */
   allServersRemote(
     network: NetworkRoutes,
     { self, nodes }: Pick<StatusDocument, 'self' | 'nodes'>,

@@ -1,4 +1,4 @@
-/** Closes connections of peers that broke the protocol, were revoked, or lack the new token. */
+/** Closes connections of peers that broke the protocol, were revoked, or lack the current token after a rotation. */
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { Network } from '../network.ts'
@@ -8,7 +8,10 @@ import { remoteIp } from './strangers.ts'
 
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
 const REVOKED_NOTICE_MS = 500
-/** A connection closed this quickly was rejected. Duplicates close later (CLOSE_AFTER_MS in connections.ts). */
+/**
+ * A connection that closes within this time counts as rejected by the peer. The time is shorter than the delay after
+ * which duplicate connections are closed (CLOSE_AFTER_MS in connections.ts).
+ */
 const REJECTED_WITHIN_MS = 400
 
 export interface AccessRevocation extends Pick<Network, 'setRevoked' | 'markTokenOutdated'> {
@@ -26,7 +29,7 @@ export function startAccessRevocation(
   const timers = new Set<NodeJS.Timeout>()
   swarm.addEventListener('connection:open', ({ detail }) => strangers.admitted(detail))
   swarm.addEventListener('connection:close', ({ detail }) => {
-    // To the rejected side, a rejection looks like a connection that opens and closes again at once.
+    // Detect that a peer rejected this machine. The only sign is a connection that closes right after it opened.
     const { open, close = Date.now() } = detail.timeline
     const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
     if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())

@@ -1,6 +1,6 @@
 /** Blocks peers: for a few seconds after a protocol violation, and permanently after revocation. */
 
-/** The block is long enough to make flooding pointless, and short enough that a buggy peer stays usable. */
+/** How long a peer is blocked after a protocol violation. This stops floods, but lets a buggy peer reconnect soon. */
 export const BLOCKED_MS = 10_000
 
 export class BlockedPeers {

@@ -40,7 +40,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   const strangers = watchHandshakes(options, (connection, ip, error) => {
     if (keyring.isToItself(connection)) return
     if (isDialSelf(error)) options.onCloneDetected?.(ip)
-    // Count a rejection only if we used our newest key, because old keys are expected to fail.
+    // Count the failed handshake as a rejection only if it used our newest token. Old tokens are expected to fail.
     else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())

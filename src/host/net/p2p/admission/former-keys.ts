@@ -5,7 +5,7 @@ import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 
 const FILE = 'former-keys.json'
-/** The number of keys to keep. It is small because an incoming connection may be tested against every key. */
+/** The number of old tokens' keys to keep. It is small, because an incoming connection may be tested against each. */
 const KEYS_MAX = 8
 
 export interface NetworkKey {

@@ -2,9 +2,11 @@
 import { setBounded } from '../../../../core/base/bounded-map.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 
-/** How long a rejection is remembered. A rejected machine keeps dialling, which refreshes the entry. */
+/** How long a connection rejected for an old token is remembered. Each further attempt restarts this time. */
 const REMEMBERED_MS = 60_000
-/** The number of rejections before a problem is reported. A single handshake can fail for other reasons. */
+/**
+ * The number of rejected connections before an outdated token is reported, because one failure may have other causes.
+ */
 const REJECTIONS_MIN = 3
 const MACHINES_MAX = 64
 
@@ -32,7 +34,10 @@ export class FormerTokenDetector {
     this.#rejectedBy.delete(ip)
   }
 
-  /** Reports recent rejections in both directions. Rejections by the IPs in `connected` are ignored. */
+  /**
+   * Reports recent connections that were rejected for an old token, by this machine or by a peer. Rejections by the IPs
+   * in `connected` are ignored.
+   */
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []
     const outdated = recent(this.#rejected, 1, now)
@@ -67,7 +72,10 @@ const recent = (seen: ReadonlyMap<string, TimesSeen>, times: number, now: number
     .map(([ip]) => ip)
     .sort()
 
-/** Only informational: the old token in the configuration matters only if the machine rejoins after a reset. */
+/**
+ * Reports that the configured token has been replaced by a rotation. This is only informational, because the configured
+ * token is needed only if the machine rejoins after a reset.
+ */
 export const FORMER_TOKEN: HostProblem = {
   code: 'token.former',
   severity: 'info',

@@ -15,7 +15,7 @@ export class Keyring {
   readonly #keyOf = new WeakMap<object, Uint8Array>()
   readonly #sent = new Set<string>()
   readonly #toItself = new WeakSet<object>()
-  /** The key that was last used to dial each address, and whether it worked. */
+  /** The pre-shared key that was last used to dial each address, and whether it worked. */
   readonly #dialled = new Map<string, { readonly index: number; hasWorked: boolean }>()
 
   constructor(key: Uint8Array) {
@@ -37,7 +37,10 @@ export class Keyring {
     this.#dialled.clear()
   }
 
-  /** Chooses the key for a dial. After a failure it tries the next key, as the peer may have missed a rotation. */
+  /**
+   * Chooses the pre-shared key for a dial. After a failed dial it picks the next key, because the peer may have missed
+   * a token rotation.
+   */
   forDial(address: string): Uint8Array {
     const last = this.#dialled.get(address)
     const index = last === undefined ? 0 : (last.index + (last.hasWorked ? 0 : 1)) % this.#keys.length

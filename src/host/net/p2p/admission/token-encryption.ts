@@ -15,7 +15,7 @@ const BLOCK_BYTES = 64
 
 /** The multistream-select header that every dialler sends first. This known plaintext identifies the key in use. */
 const GREETING = new TextEncoder().encode('\x13/multistream/1.0.0\n')
-/** How many bytes of the header are compared. A wrong key will not match this many by chance. */
+/** How many bytes of the known header are compared to identify the peer's key. A chance match is negligible. */
 const PROBE_BYTES = 12
 
 export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
@@ -132,7 +132,8 @@ class PrivateStream extends AbstractMessageStream {
   }
 
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {
-    // A listener has already identified the key before it sends. A dialler sends first, with the key that it chose.
+    // When dialling, this machine sends first and uses the first key in the list. When accepting a connection, the
+    // outbound cipher has already been set up with the peer's key.
     this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.own)
     const canSendMore = this.#inner.send(this.#outbound.update(data))
     return { sentBytes: data.byteLength, canSendMore }

@@ -16,7 +16,7 @@ export class TokenHistory {
   readonly #networkId: Digest
   readonly #directory: string
   readonly #former: readonly NetworkKey[]
-  /** The latest rotation, or null if there was none. `token` is null if this machine has not received it. */
+  /** The latest token rotation, or null if there was none. `token` is null if this machine has not received it. */
   #rotated: { readonly generation: number; readonly token: Token | null } | null = null
   #network: KeyedNetwork | null = null
 
@@ -70,7 +70,7 @@ export class TokenHistory {
     const { token } = this.#rotated
     if (token === null) return this.#network?.markTokenOutdated()
     const { psk, mdnsTag } = keyOf(token)
-    // Ignore write errors: the core driver reports disk problems when it saves the state.
+    // Ignore write errors, because disk problems are already reported when the node's state is saved.
     void saveFormerKeys(this.#directory, [...this.#former, { psk, mdnsTag }]).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }

@@ -6,9 +6,15 @@ export interface ConnectionCounter {
   setMaxConnections(limit: number): void
 }
 
-/** How many connections a node opens proactively. Connecting is most of the cost of forming a large cluster. */
+/**
+ * How many connections a node opens proactively. It is limited, because connection setup dominates the cost of forming
+ * a large cluster.
+ */
 export const CONNECTIONS_KEPT = 32
-/** The connections allowed in addition to one per member. Anyone with the token can create unlimited peer IDs. */
+/**
+ * The number of connections allowed in addition to one per member. A limit is needed, because anyone with the token can
+ * create any number of peer IDs.
+ */
 export const NON_MEMBER_CONNECTIONS_MAX = 300
 const ADJUST_MS = 5_000
 

@@ -1,4 +1,4 @@
-/** Keeps one connection per pair: when two machines dial each other at once, libp2p keeps both. */
+/** Keeps one connection per peer, because libp2p keeps both connections when two machines dial each other at once. */
 import type { Connection, Libp2p } from '@libp2p/interface'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 import { asError } from '../../../base/as-error.ts'
@@ -11,8 +11,8 @@ const CLOSE_AFTER_MS = 500
 /** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * The probe timeout for a connection that the peer may have dropped. Our replies use that connection until then, so the
- * timeout must be below {@link DEAD_MS}, or the peer would declare its new relayed connection dead.
+ * The ping timeout for an old connection after the peer has opened a new, relayed one. Our replies use the old
+ * connection until the ping fails, so this must be below {@link DEAD_MS}, after which the peer gives up on the new one.
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
@@ -32,7 +32,9 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /** Called when a less direct connection to the peer opens, which suggests that the existing one is dead. */
+  /**
+   * Called when the peer opens a worse connection, such as a relayed one, which suggests that the current one is dead.
+   */
   suspected?(peer: string): void
 }
 
@@ -101,8 +103,9 @@ export async function closeGracefully(connection: Connection): Promise<void> {
 }
 
 /**
- * Picks the connection to use: direct, else relayed by a member, else by a rendezvous server. Among equals the newest
- * wins, as nodes redial only to improve a connection. Of simultaneous dials, the one from the smaller ID wins.
+ * Picks the connection to use for a peer. Direct is best, then relayed by a member, then relayed by a rendezvous
+ * server. Ties go to the newest, because nodes redial only to improve a connection. If both sides dialled at once, the
+ * connection from the machine with the smaller ID wins.
  */
 export function preferredConnection<
   C extends Pick<Connection, 'status' | 'direction' | 'timeline' | 'direct'> &

@@ -12,7 +12,10 @@ import { CONNECTIONS_KEPT } from './connection-limit.ts'
 import { type Connections, closeGracefully } from './connections.ts'
 
 const ROUND_MS = 30_000
-/** Idle connections are closed above these counts. At twice what a node opens proactively, they stay closed. */
+/**
+ * Idle connections are closed only above these counts. The counts are twice the number that a node opens proactively,
+ * so that closed connections are not reopened at once.
+ */
 const DIRECT_MAX = 2 * CONNECTIONS_KEPT
 const RELAYED_MAX = 2 * RELAYED_KEPT
 
@@ -57,7 +60,7 @@ export function closeIdleConnections({
 
 const isDirect = ({ direct }: Connection): boolean => direct
 
-/** A connection is idle if its dialler has had time to use it and no streams but message streams are open. */
+/** A connection is idle if it is at least WANTED_MS old and carries only the permanent streams for cluster messages. */
 const isIdle = ({ timeline, streams }: Connection): boolean =>
   Date.now() - timeline.open >= WANTED_MS &&
   streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))

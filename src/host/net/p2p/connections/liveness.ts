@@ -5,11 +5,14 @@
  * longer deadline: an agent sends a heartbeat, the leader replies, and the next heartbeat acknowledges the reply.
  */
 
-/** The delay before an empty frame acknowledges a message. Usually other traffic, such as a heartbeat, comes first. */
+/** If nothing is sent to a peer within this time after its message, an empty frame is sent as the acknowledgement. */
 export const ANSWER_MS = 2_200
 /** A connection counts as dead if a message is not acknowledged within this time, which allows for a busy peer. */
 export const DEAD_MS = 5_000
-/** The longer deadlines for acknowledging a reply. An agent's next heartbeat normally does so within 4 s. */
+/**
+ * The deadlines for sending and receiving the acknowledgement of a reply. They are longer than for other messages, so
+ * that an agent's next heartbeat, due within 4 s, can serve as the acknowledgement.
+ */
 export const LATER_ANSWER_MS = 8_000
 export const LATER_DEAD_MS = 12_000
 /** The keepalive interval of an idle connection. It costs 3 bytes/s and keeps NAT mappings open. */
@@ -18,10 +21,16 @@ export const IDLE_MS = 60_000
 export const IDLE_DEAD_MS = 150_000
 
 const LATE_MS = 50
-/** Caps the extra deadline extension per second, so that a busy machine still detects a dead peer within 20 s. */
+/**
+ * The largest margin added to peer timeouts after this process has stalled. The cap ensures that an overloaded machine
+ * still detects a dead peer within 20 s.
+ */
 const EXCUSED_MAX_MS = 750
 
-/** Returns how far to extend deadlines after this process stalled. It adds extra, as peers may share the host. */
+/**
+ * Returns how far to extend peer timeouts after this process stalled for `lateMs`. The result includes a margin,
+ * because peers on the same overloaded host may have stalled too.
+ */
 export const stallGraceMs = (lateMs: number): number =>
   lateMs < LATE_MS ? 0 : lateMs + Math.min(4 * lateMs, EXCUSED_MAX_MS)
 

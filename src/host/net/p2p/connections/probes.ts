@@ -11,7 +11,10 @@ import { DEAD_MS } from './liveness.ts'
 
 /** How many other connections are probed when one is found dead, since failures often share a cause. */
 const OTHERS_MAX = 16
-/** The timeout for probes of randomly chosen connections. It is long, so that overload causes no cascade of closes. */
+/**
+ * The ping timeout for the connections that are checked after another connection has died. It is long, so that an
+ * overloaded machine does not close one healthy connection after another.
+ */
 const OTHERS_MS = 3 * DEAD_MS
 
 export class ConnectionProbes {

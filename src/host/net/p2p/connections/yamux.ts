@@ -6,12 +6,15 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { yamux } from '@libp2p/yamux'
 import { StreamState, YamuxStream } from '@libp2p/yamux/stream'
 
-/** Allows 80 Mbit/s at a 100 ms round trip. A paused stream buffers a full window and is aborted at 4 MiB. */
+/**
+ * The maximum yamux receive window, which allows 80 Mbit/s at a 100 ms round trip. A paused stream buffers a full
+ * window, so the window must stay below the 4 MiB at which libp2p aborts the stream.
+ */
 const WINDOW_BYTES_MAX = 1024 * 1024
 
 const INITIAL_WINDOW_BYTES = 256 * 1024
 
-/** In these states a window update also opens, accepts or pauses the stream, so yamux must handle it as usual. */
+/** The yamux stream states in which a window update must not be delayed, because it also signals a state change. */
 const UNBATCHED_STATES = new Set([StreamState.Init, StreamState.SYNReceived, StreamState.Paused])
 
 interface StreamWindow {
@@ -22,14 +25,14 @@ interface StreamWindow {
 
 const { sendWindowUpdate: update, sendResume: resume } = YamuxStream.prototype
 
-/** Creates the yamux muxer. It modifies the stream prototype, because the muxer constructs its own streams. */
+/** Creates the yamux muxer. Changes go on the YamuxStream prototype, because the muxer cannot be given a subclass. */
 export function createYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
     if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
   }
-  // `resume()` first delivers buffered data. If the reader pauses again during that, yamux would still open the window,
-  // and up to 4 MiB would accumulate.
+  // Do not reopen the receive window if the reader has paused again while `resume()` delivered buffered data. Otherwise
+  // the peer would keep sending, and up to 4 MiB would accumulate.
   YamuxStream.prototype.sendResume = function (this: YamuxStream): void {
     if (this.readStatus !== 'paused') resume.call(this)
   }
@@ -37,7 +40,10 @@ export function createYamux(): ReturnType<typeof yamux> {
   return yamux({ enableKeepAlive: false, streamOptions: { maxStreamWindowSize: WINDOW_BYTES_MAX } })
 }
 
-/** Sets a stream's receive window to the maximum. yamux grows it only if it fills within a few idle round trips. */
+/**
+ * Sets a stream's receive window to the maximum. yamux's auto-tuning is not enough, because it grows only a window that
+ * fills within a few round trips.
+ */
 export function widenWindow(stream: Stream): void {
   if (!(stream instanceof YamuxStream)) return
   Object.assign(stream, { recvWindow: WINDOW_BYTES_MAX })

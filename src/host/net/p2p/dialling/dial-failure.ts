@@ -32,7 +32,7 @@ export function dialFailure(error: unknown): DialFailure {
   return { kind: 'unreachable', text: DESCRIPTIONS[code] ?? message.slice(0, 200) }
 }
 
-/** Picks the failure of the address at which the dial got furthest. */
+/** Of the dial failures for a peer's addresses, picks the one from the attempt that came closest to connecting. */
 function mostSpecific(failures: readonly DialFailure[]): DialFailure {
   const found = (['refused', 'other', 'self'] as const)
     .map((kind) => failures.find((failure) => failure.kind === kind))

@@ -29,7 +29,7 @@ export interface StoredPeer {
   dialling: boolean
   nextAt: number
   connectedAt: number
-  /** When the peer was lost. Connections that last less than 5 s do not reset this time. */
+  /** When the peer became disconnected. Connections that last less than 5 s do not reset this time. */
   absentSince: number
   wantedUntil: number
   /** When the peer was last connected. For a peer loaded from disk, this is the daemon's start time. */
@@ -107,13 +107,13 @@ export class PeerStore {
     return { target, isNew }
   }
 
-  /** Pins an address that worked, even if the peer does not announce it (it may not know its NAT address). */
+  /** Keeps an address at which the peer was reached, even if the peer does not announce it, as is common behind NAT. */
   prove(peer: string, address: string): void {
     const target = this.#targets.get(peer)
     if (target?.addresses.has(address) === true) target.proven = address
   }
 
-  /** Marks a peer as needed until the given time. No address is required, because a relay may reach the peer. */
+  /** Requests a connection to a peer until the given time. The peer needs no known address, as a relay may reach it. */
   want(peer: string, until: number): readonly StoredPeer[] {
     if (peer === this.#self) return []
     const known = this.of(peer)

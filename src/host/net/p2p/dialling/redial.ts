@@ -22,12 +22,12 @@ import {
 } from './peer-store.ts'
 
 const ROUND_MS = 250
-/** The check interval while all known peers are connected directly. */
+/** How often to look for peers to redial while all known peers are connected directly. */
 const QUIET_ROUND_MS = 5_000
 const FORGET_MS = 60_000
 /** A connection that closes sooner than this counts as rejected and does not reset the backoff. */
 const SHORT_LIVED_MS = 5_000
-/** Long enough for two addresses that drop packets and a slow handshake at a third (see swarm.ts). */
+/** The timeout for dialling a peer. It allows for two addresses that drop packets and a slow handshake at a third. */
 const DIAL_TIMEOUT_MS = 20_000
 const PAUSE_MIN_MS = 500
 const PAUSE_MAX_MS = 10_000
@@ -35,13 +35,15 @@ const PAUSE_MAX_MS = 10_000
 const RELAYED_PAUSE_MAX_MS = 60_000
 /** The redial delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 8
-/** Scales the maximum backoff with the number of lost peers, to two dials a second in total (under 1 % of a core). */
+/** The maximum redial backoff grows by this much per lost peer, which limits the total to two dials per second. */
 const PAUSE_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_WAITS_MS = 400
 const DIALS_AT_ONCE = 16
 const DIALS_BESIDE_RELAYED = 8
-/** The retry delay for a configured address that leads to this machine itself. Its DNS record may change. */
+/**
+ * The retry delay for a configured address that leads to this machine. It is retried because its DNS record may change.
+ */
 const SELF_PAUSE_MS = 10 * 60_000
 
 export interface FailingAddress {
@@ -96,7 +98,7 @@ export function startRedial(
 
   const dialAddresses = async (target: StoredPeer): Promise<Connection> => {
     const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
-    // Dial configured addresses without a peer ID, because reinstalling a machine changes its ID.
+    // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
     if (target.peer === null || target.written !== null) return await node.dial(dialOrder(target), { signal })
     // Skip addresses that this machine also has, such as Docker's 172.17.0.1.
     const own = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
@@ -126,7 +128,8 @@ export function startRedial(
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
-    // Reverse the order for the next attempt, because the dial may have timed out before reaching the later addresses.
+    // Reverse the address order for the next attempt, because the dial may have timed out before reaching the later
+    // addresses.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
@@ -272,7 +275,7 @@ export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil'
 ): T[] {
   const isNamed = (target: T): boolean => target.written !== null || target.wantedUntil > now
   const away = absent.filter((target) => !isRelayed(target))
-  // Choose at random, so that no part of a large network becomes isolated.
+  // Choose the peers to dial at random, so that no part of a large network becomes isolated.
   const others = shuffled(away.filter((target) => !isNamed(target))).slice(0, Math.max(room, 0))
   const relayed = shuffled(absent.filter(isRelayed)).slice(0, Math.max(relayedRoom, 0))
   // Dial peers without a failed attempt first, because after a power cut the failed ones may still be off.

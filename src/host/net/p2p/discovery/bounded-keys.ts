@@ -3,7 +3,7 @@ import type { MemoryDatastore } from 'datastore-core/memory'
 
 export type DatastoreKey = Parameters<MemoryDatastore['put']>[0]
 
-/** The size limit of a peer entry. A normal one is under 1 KiB, but a remote peer can send 4 MiB of addresses. */
+/** The size limit of a libp2p peer store entry. It is needed because a remote peer can send 4 MiB of addresses. */
 export const PEER_BYTES_MAX = 4 * 1024
 
 export class BoundedKeys {

@@ -9,7 +9,10 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
 
-/** The interval for redialling a suspected clone. It is well below the time after which a clone counts as gone. */
+/**
+ * How often to redial a machine that may have a copy of this machine's key. The interval is short enough that the
+ * warning about the clone does not expire between dials.
+ */
 const PROBE_MS = 10_000
 const SUSPECTS_MAX = 16
 const FAILURES_MAX = 3

@@ -8,18 +8,22 @@ import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { DhtStore } from './dht-store.ts'
 
 const PROTOCOL = '/muster/kad/1.0.0'
-/** The first self-query runs early, because a new node's DHT lookups block until it has run. */
+/**
+ * The delay before a node first looks up its own ID in the DHT. It is short, because other lookups wait for that one.
+ */
 const FIRST_SELF_QUERY_MS = 250
 /**
- * The DHT self-query interval. Connections fill the routing table anyway, and libp2p's default of five minutes caused
- * most of an idle network's traffic.
+ * How often a node looks up its own ID to refresh its DHT routing table. The interval is long, because connections fill
+ * the table anyway, and libp2p's default of five minutes caused most of an idle network's traffic.
  */
 const SELF_QUERY_MS = 30 * 60_000
 const REFRESH_MS = 60 * 60_000
-/** How often the closest peers are recomputed. libp2p's default of 5 s took an eighth of an idle daemon's CPU time. */
+/**
+ * How often the closest DHT peers are recomputed. libp2p's default of 5 s took an eighth of an idle daemon's CPU time.
+ */
 const NEAREST_MS = 5 * 60_000
 const INBOUND_STREAMS_MAX = 8
-/** A lookup waits for this many answers, so that one stale or malicious peer cannot decide the result. */
+/** A DHT lookup waits for this many answers, so that one stale or malicious peer cannot decide the result. */
 const ANSWERS_WANTED = 5
 const ANSWERS_MAX = 16
 const LOOKUP_TIMEOUT_MS = 4_000
@@ -41,7 +45,8 @@ export function musterDht(
     protocol: PROTOCOL,
     clientMode: false,
     peerInfoMapper: passthroughMapper,
-    // If this were true, the first self-query would run without peers, and the next one only much later.
+    // Make DHT queries wait for a peer. Otherwise the first routing table refresh would find nobody, and the next
+    // refresh would come only much later.
     allowQueryWithZeroPeers: false,
     initialQuerySelfInterval: FIRST_SELF_QUERY_MS,
     querySelfInterval: SELF_QUERY_MS,
@@ -51,7 +56,8 @@ export function musterDht(
         const why = rules.fault(new TextDecoder().decode(key), value)
         if (why === null) return
         ports.count('network.dht.refused')
-        // Throttle by reason, because libp2p does not identify the sender and forged records could flood the log.
+        // Throttle the log, which forged records could flood. The key is the reason, as libp2p does not name the
+        // sender.
         if (throttle.mayLog(why, performance.now())) ports.log('warn', 'network.dht.refused', { why })
         throw new Error(why)
       },
@@ -149,12 +155,12 @@ async function put(dht: KadDHT, key: string, value: Uint8Array, ended: AbortSign
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'PUT_VALUE') takers += 1
     }
   } catch {
-    // No peer yet, or timed out: the caller retries.
+    // Ignore the error (no peer yet, or a timeout), because the caller retries.
   }
   return takers
 }
 
-/** Collects the individual peers' answers, because `get` yields only its best value after asking every peer. */
+/** Collects each peer's answer to a DHT lookup, because libp2p's `get` yields a value only after asking every peer. */
 function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Array[]> {
   const values: Uint8Array[] = []
   return new Promise((resolve) => {

@@ -27,14 +27,17 @@ export const ipv6Interfaces = (
   interfaces: Interfaces = networkInterfaces(),
 ): string[] =>
   Object.entries(interfaces).flatMap(([name, list = []]) => {
-    // Exclude the mesh interface by its IPv4 address, because with wireguard-go it also has an fe80::/10 address.
+    // Recognise the mesh interface by its IPv4 address and skip it. With wireguard-go it has an IPv6 link-local
+    // address, and would otherwise pass for a LAN interface.
     const four = list.filter(({ family }) => family === 'IPv4')
     if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address))))
       return []
     return list.some(({ family, internal }) => family === 'IPv6' && !internal) ? [name] : []
   })
 
-/** Lists the host name and the interface identities. The mDNS sockets must be reopened when the list changes. */
+/**
+ * Lists the host name and a label for each network interface. If the list changes, the mDNS sockets must be reopened.
+ */
 export const interfaceLabels = (isInside: IsClusterInternal): string[] => [
   hostname(),
   // Include the ifindex to detect a recreated interface, which has lost its multicast group memberships.
@@ -64,8 +67,8 @@ export function sendFromEach(
   send: (socket: multicastDNS.MulticastDNS, sent: () => void) => void,
 ): void {
   for (const address of addresses) {
-    // These sockets only send, because a socket bound to one address receives no multicast. This machine answers its
-    // own packets, so only the first socket loops them back.
+    // These sockets only send, because a socket bound to one address receives no multicast. Only the first socket has
+    // multicast loopback, so that this machine does not answer its own query once per interface.
     const socket = multicastDNS({ interface: address, loopback: address === addresses[0] })
     // Ignore send errors, because the address may just have been removed.
     socket.on('error', () => undefined)

@@ -14,27 +14,34 @@ import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
 
 /** The longest possible timer interval, which in effect disables libp2p's own periodic queries. */
 const NEVER_MS = 2 ** 31 - 1
-/** The first query is repeated quickly, because machines that start together may not be listening yet. */
+/** The first mDNS query is repeated quickly, because machines that start together may not be listening yet. */
 const FIRST_PAUSE_MS = 250
-/** The maximum query interval while this node has no peers. Unanswered queries cost little. */
+/**
+ * The maximum mDNS query interval while this node has no peers. It is short, because unanswered queries cost little.
+ */
 const NO_PEERS_PAUSE_MS = 5_000
-/** The maximum query interval once this node has peers. It can be long because new machines send their own queries. */
+/**
+ * The maximum mDNS query interval once this node has peers. It can be long because new machines send their own queries.
+ */
 const LAST_PAUSE_MS = 300_000
 const DUPLICATE_MS = 100
 const NAME_BYTES = 8
 /** Limits an mDNS response to one unfragmented datagram. */
 const ANSWER_BYTES_MAX = 1_400
 const ANSWER_HEAD_BYTES = 13
-/** With this many peers, queries drop to the slowest rate, because those peers know all the other machines. */
+/** With this many peers, mDNS queries drop to the slowest rate, because those peers know all the other machines. */
 const ENOUGH_PEERS = 16
-/** The target number of responses per query. With a hundred, parsing them dominated the cost of forming a cluster. */
+/**
+ * The target number of responses per mDNS query. It is low, because parsing a response from every node dominated the
+ * CPU cost of forming a cluster of a hundred nodes.
+ */
 const ANSWERS_WANTED = 6
 
 export interface MdnsDiscovery {
   begin(listener: MdnsListener): Promise<void>
   /** Reopens the sockets and queries again after this machine's addresses have changed. */
   renew(): Promise<void>
-  /** Switches to the service tag of a new token after a rotation. */
+  /** Switches to the mDNS service name that is derived from the new network token after a rotation. */
   retag(tag: string): Promise<void>
   error(): Error | null
   end(): Promise<void>
@@ -54,7 +61,10 @@ const NO_LISTENER: MdnsListener = {
   members: () => 0,
 }
 
-/** Decides randomly whether to answer a query. Few connections mean that few members are up, so more must answer. */
+/**
+ * Decides at random whether to answer an mDNS query, so that about ANSWERS_WANTED nodes answer. A node with few
+ * connections assumes that few members are up, and answers with a higher probability.
+ */
 export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
   random * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
 
@@ -99,7 +109,7 @@ interface MdnsAnswer {
   readonly data: string
 }
 
-/** Adds the public addresses that @libp2p/mdns omits from a response. A LAN may have no private addresses. */
+/** Adds the public addresses that @libp2p/mdns omits from a response, because some LANs use only public addresses. */
 export function withAllAddresses(
   answers: readonly MdnsAnswer[],
   own: readonly string[],
@@ -157,8 +167,8 @@ class MdnsQuerier implements MdnsDiscovery {
   #service: MdnsService
   #tag: string
   /**
-   * The services for the tags of old tokens. They let a machine that missed a rotation find the network, which then
-   * either admits the machine or rejects its token.
+   * The mDNS services for old network tokens, by service name. They let a machine that missed a rotation find the
+   * network, which then either admits the machine or rejects its token.
    */
   readonly #former = new Map<string, MdnsService>()
   #listener = NO_LISTENER
@@ -231,7 +241,7 @@ class MdnsQuerier implements MdnsDiscovery {
 
   async #open(): Promise<void> {
     this.#error = null
-    // Open the current tag's socket last, because the kernel delivers unicast packets to the newest socket.
+    // Open the current token's socket last, because the kernel delivers unicast packets to the newest socket.
     for (const [tag, service] of [...this.#former, [this.#tag, this.#service] as const]) {
       await service.start()
       this.#adapt(service, tag)
@@ -253,21 +263,21 @@ class MdnsQuerier implements MdnsDiscovery {
     this.#adapted.set(mdns, six)
     this.#filterIncoming(mdns, tag)
     this.#sendOnAllInterfaces(mdns, six)
-    // On startup the service queried only the IPv4 default route's interface, so query the others too.
+    // On startup @libp2p/mdns queried only the IPv4 default route's interface, so query the others too.
     const interfaces = this.#own.ways()
     if (interfaces.four.length > 1 || interfaces.six.length > 0) mdns.query(questionFor(tag))
   }
 
   /**
    * Filters incoming mDNS packets, which cost a millisecond each and reach every node. Responses from connected peers
-   * are skipped, and only a random share of queries is answered. After an unanswered query, all nodes answer the next
-   * one, because most members may be at other sites.
+   * are skipped, and only a random share of queries is answered. If no node answered a query, all nodes answer the next
+   * one, because the share is too small when most members are at other sites.
    */
   #filterIncoming(mdns: MdnsSocket, tag: string): void {
     let isAnswered = false
     let wasAnswered = false
     let askedAt = Number.NEGATIVE_INFINITY
-    /** The source of the last query. A machine also answers its own queries, which must not count. */
+    /** The address that sent the last mDNS query. It is used to ignore that machine's response to its own query. */
     let querier = ''
     for (const read of mdns.listeners('response')) {
       mdns.removeListener('response', read)
@@ -281,7 +291,8 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
         const now = performance.now()
-        // A query this soon is a duplicate over the other IP version, so the first copy cannot have an answer yet.
+        // A query within DUPLICATE_MS of the last is the same query over the other IP version. Do not count the first
+        // copy as unanswered, because no node has had time to answer it.
         if (now - askedAt >= DUPLICATE_MS) wasAnswered = isAnswered
         askedAt = now
         isAnswered = false

@@ -6,9 +6,11 @@ import { writeDurably } from '../../../base/files/durable-file.ts'
 import type { KnownPeer } from '../dialling/peer-store.ts'
 
 const FILE = 'peers.json'
-/** How often peer addresses are saved. Gossip restores any updates that a crash loses. */
+/** How often peer addresses are saved. Addresses that are lost in a crash are learned again from other peers. */
 const WRITE_MS = 60_000
-/** The first save happens early, because without the file a restarted daemon may find no peers. */
+/**
+ * Peer addresses are first saved after this short delay, because a daemon that restarts without them may find no peers.
+ */
 const FIRST_WRITE_MS = 5_000
 
 const schema = z.array(

@@ -14,9 +14,12 @@ import type { RoundTrips } from './round-trips.ts'
 
 const NEAR_MS = 50
 const ROUND_MS = 30_000
-/** A peer counts as distant after this many consecutive rounds in which slow pings are the only evidence. */
+/** A peer counts as high-latency after this many consecutive slow pings, even if no other measurement confirms them. */
 const LATE_ROUNDS = 20
-/** A slow mesh path needs fewer rounds of confirmation, because the peer's kernel answers those probes. */
+/**
+ * A peer counts as high-latency after this many slow measurements over the mesh. Few are needed, because the peer's
+ * kernel answers these probes, so a busy daemon cannot delay them.
+ */
 const LATE_ROUNDS_OF_MESH = 2
 
 export interface FarPeer {
@@ -39,7 +42,7 @@ interface FarPeersOptions {
 
 export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeersOptions): FarPeers {
   const far = new Map<string, number | null>()
-  /** For each peer, the number of consecutive slow rounds that the kernel's round-trip time did not confirm. */
+  /** For each peer, the number of consecutive slow pings that the kernel's TCP round-trip time did not confirm. */
   const late = new Map<string, number>()
   let reported = '[]'
   let isStopped = false
@@ -65,8 +68,8 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
-    // The relay-to-peer hop takes at most ping minus our hop. By the triangle inequality, the difference between the
-    // two hops is a lower bound for the direct round trip.
+    // The round trip from the relay to the peer is at most `pingMs - toRelayMs`. By the triangle inequality, a direct
+    // round trip to the peer takes at least `toRelayMs` minus that time.
     const leastMs = toRelayMs - (pingMs - toRelayMs)
     return leastMs > NEAR_MS ? leastMs : null
   }
@@ -87,7 +90,7 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     if (connection !== null) await evaluate(peer, connection, await roundTrips.look(connection))
   }
 
-  // Re-evaluate periodically from the cached round-trip times, which the mesh needs anyway.
+  // Recheck the peers' latency periodically. This adds no pings, because it uses the cached round-trip times.
   const stopPolling = pollEvery(ROUND_MS, () => {
     for (const peer of connections.peers()) {
       const connection = connections.to(peer)

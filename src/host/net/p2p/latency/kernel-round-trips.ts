@@ -4,7 +4,7 @@ import { runProgram } from '../../../base/run-program.ts'
 import { toolEnvironment } from '../../mesh/network-tools.ts'
 
 const TIMEOUT_MS = 5_000
-/** Requests are batched for this long, so that one run of `ss` serves them all. */
+/** Requests for round-trip times are batched for this long, so that one run of `ss` serves them all. */
 const GATHER_MS = 250
 
 type KernelRoundTrips = ReadonlyMap<string, number>

@@ -1,11 +1,11 @@
 /** Measures round-trip times on demand with pings, and caches them. */
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** The number of samples to keep. The minimum is used, because busy machines answer late. */
+/** The number of round-trip samples to keep. The smallest sample is reported, because busy machines answer late. */
 const SAMPLES_MAX = 4
-/** The ping interval until the samples are stable. */
+/** The ping interval until the measured round-trip times are stable. */
 const SOON_MS = 5_000
-/** The ping interval once the samples are stable, when only a routing change would alter them. */
+/** The ping interval once the round-trip times are stable, when only a routing change would alter them. */
 const STABLE_MS = 5 * 60_000
 const UNANSWERED_MS = 60_000
 

@@ -1,12 +1,14 @@
 /** Decides when to switch to another relay. Switching interrupts traffic, so the new relay must be clearly better. */
 
-/** A new route must be faster by both this ratio and this absolute margin, to prevent flapping. */
+/** The route through a new relay must be faster by both this ratio and this absolute margin, to prevent flapping. */
 const SHORTER_SHARE = 2 / 3
 const SHORTER_MS = 10
 const STEADY_MS = 60_000
 /** How long to avoid a relay through which UDP did not work. */
 const AVOIDED_MS = 12 * 60 * 60_000
-/** Stop switching after UDP has failed through this many relays, because a local firewall is then the likely cause. */
+/**
+ * Stop trying other relays after UDP has failed through this many, because a local firewall is then the likely cause.
+ */
 const UDP_SWITCHES_MAX = 2
 
 export interface RelayRoute {

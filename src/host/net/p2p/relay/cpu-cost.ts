@@ -5,9 +5,12 @@
 
 /** The sampling interval, which spans dozens of the kernel's CPU time updates. */
 const SAMPLE_MS = 100
-/** Intervals with fewer datagrams are ignored, because the daemon's other work dominates their CPU time. */
+/** Sampling intervals with fewer datagrams than this are ignored, because other work dominates their CPU time. */
 const DATAGRAMS_MIN = 100
-/** Caps the estimate at the per-datagram cost on a slow machine, because unrelated work inflates measurements. */
+/**
+ * The upper limit for the estimated CPU time per relayed datagram, because unrelated work inflates the measurements.
+ * The value is the cost on a slow machine.
+ */
 const COST_MAX_MS = 0.2
 const INITIAL_COST_MS = 0.02
 const WEIGHT = 1 / 8

@@ -4,20 +4,20 @@ import { CpuCost } from './cpu-cost.ts'
 
 /** The maximum number of connections that one relay carries. An idle connection costs a few kilobytes. */
 export const RELAYED_MAX = 256
-/** The CPU time available for relaying. The rest is reserved for the machine's own heartbeats and votes. */
+/** The CPU time per second that relaying may use. The rest is reserved for this machine's heartbeats and consensus. */
 const WORK_MS_PER_SECOND = 500
 const WORK_MS_AT_ONCE = 50
 /** The measured CPU time of a send is doubled, because receiving costs as much but cannot be measured. */
 const WORK_PER_SENDING = 2
-/** The bandwidth guaranteed to each pair of machines, so that heartbeats and votes do not wait behind downloads. */
+/** The relay bandwidth guaranteed to each pair of machines, so that their heartbeats do not wait behind downloads. */
 const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
 const GUARANTEED_BURST = 128 * 1024
 
 export interface RelayShare {
-  /** Accounts for relayed stream data. If this returns false, the caller must await {@link turn} to go on. */
+  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link turn} before sending more. */
   passed(bytes: number, sendingMs: number): boolean
   turn(): Promise<void>
-  /** Whether a datagram fits the budget. If not, the caller drops it, which makes the sender slow down. */
+  /** Whether the relay's CPU budget allows forwarding a datagram. If not, the caller drops the datagram. */
   mayPass(bytes: number): boolean
 }
 

@@ -9,7 +9,10 @@ import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 const ROUND_MS = 500
 /** How long a direct dial gets before a relay is tried. A reachable peer is normally connected by then. */
 const HEAD_START_MS = 1_000
-/** How long to wait for a direct handshake in progress. It can take seconds under load, and relaying adds more. */
+/**
+ * How long a direct handshake in progress may take before a relay is tried. The wait is long, because handshakes are
+ * slow on a busy machine and a relayed connection would add more load.
+ */
 const HANDSHAKE_MS = 10_000
 /** The machine with the larger ID waits this much longer, so that both do not request a relay simultaneously. */
 const LARGER_ID_WAITS_MS = 1_500
@@ -18,11 +21,14 @@ const PAUSE_MAX_MS = 30_000
 /** The retry delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 4
 /**
- * Scales the maximum backoff with the number of unreachable peers. Most of those are off and will dial when they start.
- * With 50 unreachable peers, relays get less than one request a second in total.
+ * The maximum backoff for relay requests grows by this much per unreachable peer, so that 50 such peers cause less than
+ * one request per second. Slow retries suffice, because most of these peers are off and will dial when they boot.
  */
 const PAUSE_PER_TARGET_MS = 5_000
-/** The absolute backoff limit. After a network partition no machine restarts, so only retries reconnect the sides. */
+/**
+ * The upper limit of the backoff for relay requests, however many peers are unreachable. A limit is needed, because
+ * only these retries reconnect the machines after a network partition.
+ */
 const PAUSE_OF_MANY_MAX_MS = 5 * 60_000
 /** How many relayed connections a node opens proactively. Without a limit, relay load would grow quadratically. */
 export const RELAYED_KEPT = 8

@@ -8,7 +8,7 @@ import { RELAYED_MAX, type RelayShare } from './relay-budget.ts'
 import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'
 import { closeTogether, splice } from './splice.ts'
 
-/** In both relay protocols, the first message names the peer at the other end. */
+/** The libp2p protocols for requesting and for accepting a relayed stream. The first message names the other peer. */
 export const RELAY_PROTOCOL = '/muster/relay/1'
 export const RELAYED_PROTOCOL = '/muster/relayed/1'
 

@@ -1,6 +1,6 @@
 /**
- * Moves relayed connections to better relays. Any member that reaches both ends replaces a rendezvous server, and
- * better-relay.ts decides when one member replaces another.
+ * Moves relayed connections to better relays. Any member that reaches both ends is preferred to a rendezvous server.
+ * better-relay.ts chooses between members.
  */
 import type { Connection } from '@libp2p/interface'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
@@ -12,10 +12,13 @@ import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 import { relayOf } from './relayed-connection.ts'
 
 const ROUND_MS = 5_000
-/** The maximum backoff for asking members to relay. Their answers rarely change while the same ones are connected. */
+/**
+ * The maximum backoff for asking members to take over a relayed connection. It is long, because the answers rarely
+ * change until another member connects.
+ */
 const PAUSE_MAX_MS = 5 * 60_000
 const COMPARE_MS = 30_000
-/** How many relayed peers are re-evaluated per round. Each costs a few small requests. */
+/** How many relayed connections are checked for a better relay per round. Each check costs a few small requests. */
 const COMPARED_MAX = 8
 
 interface ReplaceRelaysOptions extends RelayNeighbours {

@@ -7,8 +7,9 @@ export class UnreachablePeerError extends Error {
 }
 
 /**
- * Waits until a stream is writable. `stream.onDrain()` is unsuitable because it resolves at once after its first use.
- * Every stream gets `drain` when the connection drains, and its own window is known only a microtask later.
+ * Waits until a stream is writable. libp2p's `stream.onDrain()` is not used, because every call after the first
+ * resolves at once. Writability is checked a microtask after each `drain` event, because that event concerns the whole
+ * connection and this stream's send window may still be full.
  */
 export function drained(stream: Stream, stallMs: number): Promise<void> {
   if (!stream.writableNeedsDrain) return Promise.resolve()

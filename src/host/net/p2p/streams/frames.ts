@@ -5,11 +5,11 @@ import { type LengthPrefixedStream, lpStream } from '@libp2p/utils'
 import { varint } from 'multiformats'
 import { drained } from './backpressure.ts'
 
-/** A write fails after this long without progress. At 64 kbit/s, a frame of 64 KiB takes eight seconds. */
+/** A write fails after this long without progress. This allows for 64 kbit/s, at which a 64 KiB frame takes 8 s. */
 const STALL_MS = 30_000
 /** The maximum size of the varint length prefix. Eight bytes encode lengths up to 2⁵⁶. */
 const LENGTH_BYTES_MAX = 8
-/** One yamux window of data may still arrive after the stream is paused (see yamux.ts). */
+/** Extra buffer space, because one yamux window of data may still arrive after a stream is paused (see yamux.ts). */
 const WINDOW_BYTES_MAX = 1024 * 1024
 
 export interface FrameLimits {
@@ -43,7 +43,8 @@ export class Frames {
       maxLengthLength: LENGTH_BYTES_MAX,
       maxBufferSize: this.#highWaterMark + WINDOW_BYTES_MAX,
       lengthDecoder: (bytes) => {
-        // lpStream treats the decoder's RangeError as "need more bytes", so it would read an endless prefix forever.
+        // Reject an overlong length prefix explicitly. lpStream treats the varint decoder's RangeError as "need more
+        // bytes", and would keep reading for ever.
         if (bytes.byteLength > LENGTH_BYTES_MAX) throw new FrameError('malformed')
         return varint.decode(bytes.subarray())[0]
       },
@@ -105,7 +106,7 @@ export class Frames {
     if (this.stream.status === 'open' && this.stream.readStatus === 'readable') this.stream.pause()
   }
 
-  /** Resumes the stream when the buffer may hold only a partial frame, because the reader would block otherwise. */
+  /** Resumes a paused stream when its buffer runs low, so that the reader can receive the rest of a partial frame. */
   #resume(): void {
     const { status, readStatus } = this.stream
     if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused')

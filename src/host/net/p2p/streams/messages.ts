@@ -18,7 +18,10 @@ import { FrameError, Frames, writeFrame } from './frames.ts'
 import { SendQueue } from './send-queue.ts'
 
 export const MESSAGE_PROTOCOL = '/muster/2'
-/** Version 0536c11 speaks `/muster/1`, and is only told that a cluster exists (see release-compatibility.ts). */
+/**
+ * The accepted message protocols. `/muster/1` is kept so that machines running muster version 0536c11 can be told that
+ * a cluster already exists (see release-compatibility.ts).
+ */
 export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
 /** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
@@ -98,7 +101,8 @@ export async function startMessages({
   const receive = async (stream: Stream, connection: Connection): Promise<void> => {
     const peer = connection.remotePeer.toString()
     const allowance = allowanceOf(peer)
-    // A new stream clears pending acknowledgements, because messages sent on an earlier connection may be lost.
+    // When the peer opens a new stream, stop waiting for it to acknowledge earlier messages, because they may have been
+    // lost with an earlier connection.
     liveness.heard(peer, true, performance.now())
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
@@ -203,7 +207,7 @@ export async function startMessages({
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()
       closeDead(peer, () => connection.abort(reason))
-      // Send a keepalive on the remaining connection, because our acknowledgements on the dead one were lost.
+      // If the peer has another connection, send a keepalive on it to replace acknowledgements lost on the dead one.
       if (connections.to(peer) !== null) send(peer, EMPTY)
     }
     for (const peer of liveness.owed(now)) send(peer, EMPTY)

@@ -1,4 +1,7 @@
-/** Opens streams for other protocols. They share a connection with cluster messages, so bound what you buffer. */
+/**
+ * Opens libp2p streams for other protocols. Callers must limit how much data they queue, because these streams share a
+ * connection with cluster messages.
+ */
 import type { Libp2p, Stream } from '@libp2p/interface'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
 import type { Connections } from '../connections/connections.ts'
