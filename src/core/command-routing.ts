@@ -95,7 +95,8 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
       'too many commands are waiting for an answer',
       'wait for earlier commands to finish, then try again',
     )
-  // A blocked node still forwards signed commands, except from the recovery system, which cannot send them.
+  // A node that is blocked from the cluster still forwards commands that an operator signed. The exception is a machine
+  // running its recovery OS, which sends nothing but problem reports.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
     return no(state.blocked.message, state.blocked.hint)
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
@@ -124,7 +125,10 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   return null
 }
 
-/** Checks the command's format level before forwarding, because an older leader could not parse the command. */
+/**
+ * Rejects a command that needs a newer data format than the cluster supports. The check runs before the command is
+ * forwarded, because a leader with an older release could not even parse the command.
+ */
 function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
   const found = levelRefusal(plan, levelOfCommand(command))
@@ -179,7 +183,7 @@ function forwardToLeader(step: Step, waiting: PendingCommand): void {
   const isNewLeader = leader !== null && leader !== waiting.asked
   if (now < waiting.askAt && !isNewLeader) return
   waiting.askAt = after(step, COMMAND_RETRY_MS)
-  // A voter without a leader waits. An agent may simply not know the leader yet, so it tries the servers.
+  // If no leader is known, a server waits for the election, but an agent sends the command to each server in turn.
   if (leader === null) state.commands.askNext += 1
   const to = leader ?? (role === 'idle' ? connectedServer(state, state.commands.askNext) : undefined)
   const era = planOf(state)?.era
@@ -311,7 +315,10 @@ function refusalNow(step: Step, plan: Plan, what: CommandCause, index: number): 
   return isRefusal(result) ? no(result.refused, result.hint, result.later) : null
 }
 
-/** Answers commands that were committed or rejected. After a leader change, drops them for the new leader. */
+/**
+ * Answers the commands that were committed or rejected. If this node has lost leadership, it drops its pending
+ * commands, because their senders resend them to the new leader.
+ */
 function answerProposals(step: Step): void {
   const { state } = step
   const certified = certifiedOf(state)
@@ -353,7 +360,7 @@ function answer(step: Step, to: NodeId, id: Digest, content: CommandAnswer): voi
   answerHere(step, waiting.request, content)
 }
 
-/** Whether the command needs member status that a new leader has not received yet. The sender retries. */
+/** Whether a command must wait because checking it needs status reports that this new leader has not received yet. */
 const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolean =>
   (verb === 'config' || verb === 'upgrade' || verb === 'rollout' || verb === 'run-all' || verb === 'raise') &&
   plan.members.some(({ id }) => isReporting(state, id, now) && factsOf(state, id) === undefined)

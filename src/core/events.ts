@@ -1,4 +1,7 @@
-/** Defines the interface between the pure core and the host: the core receives events and returns effects. */
+/**
+ * Defines the interface between the pure core and the host layer (src/host), which does all I/O. The core receives
+ * events from the host layer, and returns the effects that the host layer must perform.
+ */
 
 import type { Digest, Millis, NodeId } from './base/ids.ts'
 import type { Claim } from './base/record.ts'
@@ -57,7 +60,7 @@ export interface NodeStart {
   readonly distribution: DistributionFacts
   /** The problem codes from preflight checks. They are passed at startup so that bootstrap need not wait. */
   readonly preflight?: readonly string[]
-  /** Whether the host can run the serving checks that the `serving` effect requests. */
+  /** Whether this daemon can check, before and after an upgrade, that the machine runs and exposes pods. */
   readonly hasServingChecks?: boolean
 }
 
@@ -106,7 +109,7 @@ export type Event =
       readonly operator: SignedCommand | null
       readonly once?: IdempotencyKey
     }
-  /** A guarded command asks to start. Its process is paused until the one answer arrives, in bounded time. */
+  /** A `muster run` command asks for permission to start. Its process stays paused until the request is answered. */
   | {
       readonly kind: 'errand.begin'
       readonly request: string
@@ -138,7 +141,7 @@ export type Event =
       readonly era: Digest
       readonly operator: ClusterGeneration['operator']
     }
-  /** A shutdown of the cluster has begun, has failed here, or is over. */
+  /** The phase of a cluster-wide shutdown has changed on this machine. */
   | { readonly kind: 'shutdown'; readonly hold: ShutdownHold }
   /** This machine is being reset, and asks to be removed from the cluster. */
   | { readonly kind: 'leave' }
@@ -149,10 +152,13 @@ export type Event =
 
 export type LogFields = Readonly<Record<string, string | number | boolean | null>>
 
-/** An action for the host. The host runs effects in order, and only after `persist` has succeeded. */
+/** An I/O action that the core requests. Effects run in order, and only after any state change is on disk. */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
-  /** Saves the initial members' format levels. It runs before `persist`, so they are on disk with the genesis. */
+  /**
+   * Saves the format level that each initial member supports. This runs before `persist`, so that a crash cannot leave
+   * a newly formed cluster on disk without these levels.
+   */
   | { readonly kind: 'founder-levels'; readonly levels: FounderLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
@@ -172,7 +178,7 @@ export type Effect =
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'silence'; readonly silence: KeptSilence }
-  /** Asks the host to report when a guarded command's process has exited. */
+  /** Asks the host layer to report when a guarded command's process has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The guarded command to run for a rollout, or null once this machine's rollout step is over. */
   | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
@@ -184,8 +190,8 @@ export type Effect =
   /** Disconnects and blocks revoked peers. `peers` is always the complete list. */
   | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
   /**
-   * Passes the rotated network secret to the host, or null if this node has not received it yet. `generation` counts
-   * token rotations. Only existing members may connect with an older token.
+   * Delivers the secret of the rotated network token. `secret` is null until this node has received it, and
+   * `generation` counts the token rotations.
    */
   | {
       readonly kind: 'network-secret'

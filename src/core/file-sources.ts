@@ -53,7 +53,7 @@ export interface SourceView {
   readonly size: number | null
   readonly source: NodeId | 'origin' | null
   readonly idleSince: Millis
-  /** Whether this node is still willing to wait for a source that is not serving another node. */
+  /** Whether this node would still rather wait for an idle peer than download from a peer that is already uploading. */
   readonly isPatient: boolean
   /** When the origin may be tried again after a failure; null if there is no origin. */
   readonly originAt: Millis | null
@@ -68,7 +68,7 @@ export type FileSource =
   | { readonly kind: 'origin' }
   | { readonly kind: 'none'; readonly why: string }
 
-/** How many downloads a node serves at once. The second slot is used only if that is faster than waiting. */
+/** How many peers may download a file from one node at once. A second peer does so only if waiting would be slower. */
 export const FOLLOWERS_MAX = 2
 
 /** Orders nodes per file by rendezvous hashing (Thaler and Ravishankar, 1998). All nodes get the same order. */
@@ -88,7 +88,7 @@ export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FileHolder): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
-  // A node that has caught up with its source keeps that source, unless the source has stalled.
+  // Find the peers that have more of the file. The current source stays eligible unless its own download has stalled.
   const ahead = others.filter(
     (other) => other.isWhole || other.bytes > bytes || (other.id === source && !isStalled(other)),
   )
@@ -112,7 +112,8 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // Only nodes with equal progress compete for the origin. Nodes with fewer bytes will download from this node.
+  // Leave the download from the file's URL to a peer with equal progress, if that peer is already downloading from
+  // there.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
@@ -120,9 +121,8 @@ export function chooseSource(view: SourceView): FileSource {
 }
 
 /**
- * Whether an idle source will be available soon. Sharing a source halves the speed of every node downstream. For
- * example, b and c (60 MB) both download from a, and d (58 MB) from b. If c pauses, d soon passes 60 MB, and c can
- * download from d at full speed.
+ * Whether an idle peer will soon have more of the file than this node, and so can serve as its source. Waiting for that
+ * peer is faster than sharing a busy source, which halves the speed of every node downstream.
  */
 function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes

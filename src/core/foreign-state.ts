@@ -25,10 +25,10 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
   const { state } = step
   const known = state.durable.fingerprint
   if (given.standIn?.code === 'boot.recovery') {
-    // The recovery system has only an in-memory copy of the state, so it is blocked even with `allow_ephemeral`.
+    // The recovery OS works on an in-memory copy of the node's state, so it must not vote, even with `allow_ephemeral`.
     state.blocked = { ...given.standIn, code: 'boot.recovery' }
   } else if (given.damaged !== null) {
-    // The node's promises and votes are lost, so it must never promise or vote again (rule 2).
+    // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2).
     state.blocked = { code: 'state.damaged', ...given.damaged }
   } else if (given.ephemeral !== null && !state.settings.allowEphemeral) {
     state.blocked = {
@@ -63,7 +63,9 @@ function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
 }
 
-/** Whether hardware IDs go in the state file. They stay there even if a recovery lowers the format level. */
+/**
+ * Whether hardware IDs are stored in the main state file: if the cluster's format level allows it, or they already are.
+ */
 const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
   hardware !== undefined || has(certified?.plan, 'state.hardware')
 

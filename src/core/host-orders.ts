@@ -1,4 +1,4 @@
-/** Sends the host its desired state ("orders"), derived from the certified plan and this node's permits. */
+/** Derives the desired state of this machine's services ("orders"), and sends it to the host layer. */
 
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
@@ -21,7 +21,7 @@ export function giveHostOrders(step: Step): void {
   passNetworkSecret(step)
 }
 
-/** Updates the desired mesh and distribution state. To save CPU, each is rebuilt only if its inputs changed. */
+/** Updates the desired state of the VPN and of Kubernetes. Each is recomputed only if its inputs changed. */
 function orderMeshAndDistribution(step: Step): void {
   const { state } = step
   const { lastOrders, distribution } = state
@@ -63,7 +63,7 @@ function orderMeshAndDistribution(step: Step): void {
   }
 }
 
-/** Updates the desired state of the A/B slots. Inputs are not cached, because few machines have slots. */
+/** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */
 function orderSlots(step: Step): void {
   const { lastOrders } = step.state
   const order = osOrder(step)

@@ -28,7 +28,10 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
   return false
 }
 
-/** Returns true in the recovery system, and reports that at once, so that a new peer does not count it as alive. */
+/**
+ * If this machine runs its recovery OS, tells the peers at once so that they do not count it as alive, and returns
+ * true.
+ */
 export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
   state.sharedProblems.tellAt = now

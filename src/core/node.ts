@@ -361,7 +361,7 @@ function finish(step: Step): Effect[] {
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
-  // A single voter may just have certified its own rollout step.
+  // Schedule the pod checks again, because a single server may just have committed the start of its own rollout step.
   tickServingOrder(step)
   giveHostOrders(step)
   tickManifests(step)
@@ -393,14 +393,16 @@ function takePart(step: Step): void {
 
 function keepLock(step: Step): void {
   tickServingOrder(step)
-  // Evaluate the machine's health first. It decides which permits to request, and whether to release the lock.
+  // Evaluate the machine's health first, because the following calls use it to decide whether to release the lock.
   tickOsRolloutStep(step)
   tickHeldLock(step)
   tickDecline(step)
   tickGuardedCommand(step)
 }
 
-/** Lets the leader propose plan changes. `tickPriorities` needs the newest plan, so it waits for pending ones. */
+/**
+ * Lets the leader propose changes to the cluster state. `tickPriorities` runs last, as it defers to pending changes.
+ */
 function proposeChanges(step: Step): void {
   tickMembership(step)
   tickCommands(step)
@@ -414,7 +416,7 @@ function askForMissing(step: Step): void {
 }
 
 function showAll(step: Step): void {
-  // Renew this node's record first, so that the gossip round spreads the new version.
+  // Renew this node's gossip record first, so that the gossip round spreads the new version.
   showChanges(step)
   tickGossip(step)
   tickRecover(step)
@@ -440,11 +442,12 @@ function enterCluster(step: Step): void {
     for (const peer of state.links.keys()) send(step, peer, { kind: 'genesis.share', certified: genesis })
   renewRecord(step)
   announce(step)
-  // The bootstrap proposer starts the first election immediately. If it is an agent, the first server does.
+  // The node that proposed the cluster starts the first election at once. If that node is an agent, the first server
+  // does.
   const leads = genesis.genesis.voters.includes(founding.candidate ?? state.id)
     ? isOwn
     : genesis.genesis.voters[0] === state.id
-  // Unless this process accepted the genesis itself, the disk may be a stale copy, so ask peers what it has signed.
+  // If this process did not help to form the cluster, ask peers what this node has signed, to detect an outdated disk.
   if (!hasAccepted) beginRecall(step)
   beginReplication(step, leads)
 }

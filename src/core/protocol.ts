@@ -42,7 +42,7 @@ export const promiseSchema = z.strictObject({
 })
 export type BootstrapPromise = z.infer<typeof promiseSchema>
 
-/** One Paxos round of a genesis proposal, with the promises that authorised it. */
+/** One Paxos round of a proposal for a new cluster, with the promises that authorised the round. */
 export const layerSchema = z.strictObject({
   term: termSchema,
   candidate: nodeIdSchema,
@@ -52,8 +52,8 @@ export const layerSchema = z.strictObject({
 export type ProposalLayer = z.infer<typeof layerSchema>
 
 /**
- * A proposed genesis with the Paxos rounds (`layers`) that justify it. The first round's promises reported no accepted
- * genesis. Each later round adopted this genesis as the highest accepted one in its promises.
+ * A proposed initial cluster state, with the Paxos rounds (`layers`) that justify it. In the first round, no node had
+ * accepted a proposal. In each later round, this was the most recently accepted proposal.
  */
 export const proposalSchema = z.strictObject({
   genesis: genesisSchema,
@@ -127,7 +127,10 @@ const factsSchema = z.object({
   slotless: z.boolean(),
   ran: ranSchema.nullable(),
   serving: servingReportSchema.optional(),
-  /** The plan index at which the node rebooted without the disruption lock. Sent until the history records it. */
+  /**
+   * Set if the node rebooted without the disruption lock: the index of the cluster state at that time. It is sent until
+   * the cluster history records the reboot.
+   */
   unguarded: countSchema.nullable(),
   /** The round-trip times from this node to distant servers. */
   far: z
@@ -140,13 +143,13 @@ export type NodeFacts = z.infer<typeof factsSchema>
 /** The leader's view of the cluster, either complete or as the changes since the receiver's version. */
 const viewSchema = z.object({
   version: countSchema,
-  /** Whether `nodes` is complete. A receiver whose view is from another term needs a complete view. */
+  /** Whether `nodes` lists all members instead of only the changed ones. The first update from a new leader must. */
   whole: z.boolean(),
   nodes: z.array(aliveSchema).max(RECORDS_MAX),
   datastore: datastoreViewSchema.nullable(),
   /** What an OS image rollout is waiting for, as text for the status. */
   ahead: z.string().max(160).optional(),
-  /** The apps that a rollout waits for between two machines. */
+  /** The apps that must be ready again before a rollout continues with the next machine, as text for the status. */
   apps: z.string().max(400).optional(),
   /** The unready apps that rollouts do not wait for. They are shared so that the next leader knows them. */
   excused: z.array(excusedAppsSchema).max(8).optional(),
@@ -175,13 +178,13 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('inventory'),
     seqs: z.array(z.tuple([nodeIdSchema, countSchema])).max(RECORDS_MAX),
-    /** The record buckets that this inventory covers, or null for all buckets. */
+    /** The hash buckets of gossip records that this message covers, or null for all buckets. */
     parts: z.array(partSchema).max(RECORD_BUCKETS).nullable(),
     pull: z.boolean(),
   }),
   z.object({
     kind: z.literal('summary'),
-    /** The first 8 hexadecimal digits of each record bucket's hash. */
+    /** For each bucket of gossip records, the first 8 hexadecimal digits of its hash. */
     parts: z.array(z.string().length(8)).length(RECORD_BUCKETS),
   }),
   z.object({
@@ -230,7 +233,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: digestSchema,
     term: termSchema,
     granted: z.boolean(),
-    /** The voter's signature, for the leader's DHT record. Null for rejections and pre-votes. */
+    /** The voter's signature, which the leader publishes as proof of election. Null for rejections and pre-votes. */
     signature: signatureSchema.nullable(),
   }),
   z.object({
@@ -303,7 +306,10 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
-    /** The plan index that all voters have reached. Sent only if there are manifests (manifest-lease.ts). */
+    /**
+     * The log index that all servers have reached, which tells them when a new manifest is safe to apply. It is omitted
+     * if the cluster has no manifests.
+     */
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
   }),
@@ -312,7 +318,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
-    /** The version of the leader's view that the sender has received. */
+    /**
+     * The version of the leader's summary of all members that the sender has, so that the leader can send only changes.
+     */
     seen: countSchema,
     /** The sender's status, or null if it has not changed since it was last sent. */
     facts: factsSchema.nullable(),
@@ -331,12 +339,12 @@ export const messageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('address.ask'),
     /** A truncated hash of the voter set that the sender knows. */
     voters: z.string().length(16),
-    /** The sender's session ID. The answer repeats `run` and `asked` to identify the request. */
+    /** Identifies the sender's daemon process. The reply echoes this field and `asked`, to match it to the request. */
     run: z.string().length(16),
     asked: countSchema,
     /** Whether the sender already holds the lease, which makes this request a renewal. */
     holds: z.boolean(),
-    /** Whether the sender has configured the address. It has not if a machine outside the cluster is using it. */
+    /** Whether the sender has configured the virtual IP. False while a machine outside the cluster uses that IP. */
     isSet: z.boolean(),
     /** The sender's health. 0: going down. 1: up, but Kubernetes does not answer. 2: healthy. */
     fitness: z.union([z.literal(0), z.literal(1), z.literal(2)]),
@@ -357,7 +365,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   // Failure detection (failover/lost-machines.ts)
   z.object({
     kind: z.literal('probe'),
-    /** The sender's session ID. The answer repeats `run` and `asked` to identify the request. */
+    /** Identifies the sender's daemon process. The reply echoes this field and `asked`, to match it to the request. */
     run: z.string().max(64),
     asked: countSchema,
     /** The machines to probe. An empty list makes the message a simple ping. */
@@ -378,7 +386,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     leader: nodeIdSchema.nullable(),
     state: z.enum(['queued', 'elsewhere', 'pending', 'full']),
   }),
-  // A starting voter's check for a stale disk (recall.ts)
+  // A starting server's check that its disk was not restored from an old copy (recall.ts)
   z.object({ kind: z.literal('recall'), era: digestSchema }),
   z.object({
     kind: z.literal('recalled'),
@@ -430,7 +438,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   }),
   /** The sender is being reset, and asks to be removed from the cluster (departure.ts). */
   z.object({ kind: z.literal('leave'), era: digestSchema }),
-  // Permits for the holder of the disruption lock (locks/permits.ts)
+  // The servers' approval for the holder of the disruption lock to proceed (locks/permits.ts)
   z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,

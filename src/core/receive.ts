@@ -40,7 +40,10 @@ import type { Message, MessageOf, NodeFacts } from './protocol.ts'
 import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './shared-address/lease.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
-/** Records when a peer was last heard. A full map evicts non-members, since any token holder can create IDs. */
+/**
+ * Records when a peer was last heard. The map is bounded by evicting non-members, because anyone with the token can
+ * create any number of peer IDs.
+ */
 export function noteAlive(step: Step, from: NodeId): void {
   const { heard, links, durable } = step.state
   if (!heard.has(from) && heard.size >= RECORDS_MAX) {

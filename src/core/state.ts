@@ -59,7 +59,7 @@ export const durableSchema = z.strictObject({
   /** The highest sequence number reserved for this node's gossip records. */
   seq: countSchema,
   founding: z.strictObject({
-    /** The highest bootstrap term that this node has promised. Each term goes to one candidate only (rule 2). */
+    /** The highest Paxos round that this node has promised during bootstrap, always to one proposer only (rule 2). */
     term: termSchema,
     candidate: nodeIdSchema.nullable(),
     accepted: proposalSchema.nullable(),
@@ -67,7 +67,10 @@ export const durableSchema = z.strictObject({
   genesis: certifiedGenesisSchema.nullable(),
   /** The cluster generations created by `muster recover`, from the oldest to the current one. */
   eras: z.array(generationSchema).max(GENERATIONS_MAX),
-  /** A new cluster generation confirmed here, but not yet by all survivors. This node has left the old one. */
+  /**
+   * A recovery (`muster recover`) that was confirmed on this server, but not yet on all surviving servers. While it is
+   * set, this server does not vote.
+   */
   consent: generationSchema.nullable(),
   /** Whether this disk was found to be a stale copy. If so, the node no longer votes (recall.ts). */
   restored: z.boolean(),
@@ -90,11 +93,14 @@ export const durableSchema = z.strictObject({
   agentSecret: z
     .strictObject({ era: digestSchema, generation: countSchema, sealed: bytesSchema(512) })
     .nullable(),
-  /** The disruption lock that this node declined. The node never goes down under it, even with permits. */
+  /**
+   * The disruption lock that this node gave up unused. It never restarts under that lock, even if approval arrives
+   * later.
+   */
   declined: z.strictObject({ era: digestSchema, attempt: countSchema }).nullable(),
   /**
-   * The last boot that used this disk. After a reboot without the disruption lock, `unguarded` holds the plan index
-   * until the history records that reboot.
+   * The ID of the last boot. If the machine rebooted without the disruption lock, `unguarded` is the index of the
+   * cluster state at that time, and is cleared once the cluster history records the reboot.
    */
   boot: z
     .strictObject({ id: z.string().min(1).max(64), unguarded: countSchema.nullable() })
@@ -142,7 +148,7 @@ export const freshDurable = (fingerprint: Digest | null): Durable => ({
   errand: null,
 })
 
-/** Reports that the machine booted its passive or recovery slot instead of the active one, outside a rollout. */
+/** Reports that the machine booted its previous OS image or its recovery OS, although no rollout asked for that. */
 export interface StandIn {
   readonly code: 'boot.passive' | 'boot.recovery'
   readonly message: string
@@ -168,9 +174,9 @@ export interface Blocked {
 
 /** The in-memory state that is reset for each new cluster generation (generations/fresh-state.ts). */
 export interface StateOfGeneration {
-  /** The ID and first plan of the current cluster generation, or null if the node has no genesis yet. */
+  /** The ID and first plan of the current cluster generation, or null if the node has no cluster yet. */
   root: GenerationRoot | null
-  /** Recent plans, oldest first, which serve as bases for patches. */
+  /** Recent versions of the cluster state, oldest first, from which diffs for lagging peers are computed. */
   formerPlans: readonly CertifiedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
@@ -210,7 +216,7 @@ export interface NodeState extends StateOfGeneration {
   genesisId: Digest | null
   blocked: Blocked | null
   shutdown: ShutdownHold
-  /** Set if the machine booted its passive or recovery slot. It does not change until the next boot. */
+  /** Set if the machine booted its previous OS image or its recovery OS. The value is fixed until the next boot. */
   readonly standIn: StandIn | null
   /** The connected peers, with the time when each one connected. */
   readonly links: Map<NodeId, Millis>
@@ -219,7 +225,7 @@ export interface NodeState extends StateOfGeneration {
   readonly heard: Map<NodeId, Millis>
   gossip: GossipState
   founding: BootstrapState
-  /** The founders' format levels as stored on disk (consensus/level.ts). */
+  /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
   founderLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
   joining: JoiningState
@@ -248,7 +254,7 @@ export interface NodeState extends StateOfGeneration {
   /** Whether the initial mesh setup has finished. After that, an unreachable peer is reported as a problem. */
   meshed: boolean
   startedAt: Millis
-  /** The desired state last sent to the host, with its inputs, so that only changes are sent. */
+  /** The desired state last sent to the host layer, with its inputs, so that only changes are sent. */
   lastOrders: {
     meshBasis: readonly unknown[]
     mesh: string
@@ -257,9 +263,9 @@ export interface NodeState extends StateOfGeneration {
     os: string
     errand: string
     shown: readonly unknown[]
-    /** The comma-separated IDs of the revoked nodes that the host blocks. */
+    /** The comma-separated IDs of the revoked nodes that the host layer blocks. */
     shunned: string
-    /** The cluster generation and rotation number of the network secret last sent to the host. */
+    /** Identifies the rotated token secret that was last sent to the host layer, so that it is not sent again. */
     network: string
   }
   problemsAt: Millis

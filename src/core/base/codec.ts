@@ -8,7 +8,7 @@ export const encode = (value: unknown): Uint8Array => encodeCbor(value)
 
 export const decode = (bytes: Uint8Array): unknown => decodeCbor(bytes)
 
-/** Data to sign or hash, with a label for domain separation. The simulator compares statements unencoded. */
+/** Data to sign or hash, with a label that keeps a signature from being valid for another purpose. */
 export interface Statement {
   readonly label: string
   readonly parts: readonly unknown[]

@@ -8,12 +8,15 @@
 
 /** The highest format level that this release supports. */
 export const LEVEL = 16
-/** The level of every genesis, so that all releases recognise a cluster and never form a second one (rule 1). */
+/**
+ * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
+ * existing cluster instead of forming a second one (rule 1).
+ */
 export const FIRST_LEVEL = 15
 
 /**
- * The level that introduced each field, by path. Rows for `settings`, `command` and `cause` are enforced automatically,
- * and `message` keys are stripped for older peers. Check {@link has} before writing any other field.
+ * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command`, `cause` and
+ * `message` are checked automatically. Before writing any other field, call {@link has} to check the cluster's level.
  */
 export const SINCE = {
   'settings.failoverAfterMs': 16,
@@ -37,7 +40,7 @@ export const SINCE = {
   'message.beat.facts.os.levels': 16,
   'message.beat.answer.view.nodes.os.levels': 16,
   'message.lead.view.nodes.os.levels': 16,
-  // 0.3.0 does not know these keys, and drops them.
+  // muster 0.3.0 supports level 16 but predates the following message keys, so it drops them when parsing.
   'message.beat.facts.serving': 16,
   'message.beat.answer.view.nodes.serving': 16,
   'message.lead.view.nodes.serving': 16,
@@ -69,7 +72,7 @@ export function levelNeeded(root: string, value: unknown): number {
   return Math.max(FIRST_LEVEL, ...ROWS.filter(([path]) => isUsed(path)).map(([, level]) => level))
 }
 
-/** Strips the keys that were introduced after `level`. All such keys are optional, so the type is unchanged. */
+/** Removes the keys that are newer than format level `level`. They are all optional, so the type is unchanged. */
 export const upToLevel = <T>(level: number, root: string, value: T): T =>
   ROWS.filter(([path, since]) => since > level && path.startsWith(`${root}.`)).reduce<unknown>(
     (rest, [path]) => without(rest, keysBelow(root, path)),

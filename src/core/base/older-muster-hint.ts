@@ -1,8 +1,8 @@
 import { FIRST_LEVEL, type Levelled, levelOf } from './levels.ts'
 
 /**
- * The last sentence of each hint about unreachable machines. A release that is too old for the cluster exits when it
- * reads the state file, so it cannot report that cause to other machines.
+ * Returns a hint that an unreachable machine may run a muster release that is too old for the cluster. Such a release
+ * exits at startup, so the machine cannot report this cause itself.
  */
 export const olderMusterHint = (cluster: Levelled): string =>
   levelOf(cluster) === FIRST_LEVEL

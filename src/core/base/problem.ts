@@ -5,8 +5,8 @@ import type { KubernetesKind } from './settings.ts'
 export type ProblemRow = keyof typeof PROBLEMS
 
 /**
- * Expands the placeholders in a problem table key: `KIND` to k3s or k0s, and `NAME` and `PART` to any string. Expanding
- * `CODE` would allow every dotted string, so only {@link codeOfNeighbour} substitutes it.
+ * Converts a key of problem-table.ts to the type of its problem codes. The placeholder `KIND` becomes k3s or k0s, and
+ * `NAME` and `PART` become any string. `CODE` is left as it is, because it would match every dotted string.
  */
 type CodesOf<Row> = Row extends `KIND.${infer Rest}`
   ? `${KubernetesKind}.${Rest}`
@@ -14,7 +14,7 @@ type CodesOf<Row> = Row extends `KIND.${infer Rest}`
     ? `${Start}.${string}`
     : Row
 
-/** If the compiler refuses a new code, add its row to problem-table.ts. */
+/** A problem code that is listed in problem-table.ts. Add a row there before you use a new code. */
 export type ProblemCode = CodesOf<ProblemRow>
 
 /** A problem received from a daemon or a peer. The code is any string, because the sender may be newer. */

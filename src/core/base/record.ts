@@ -13,7 +13,7 @@ export const countSchema = z.number().int().min(0).max(MAX_TERM)
 export const termSchema = countSchema.transform(term)
 export const EXPECT_MAX = 512
 export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
-/** Bootstrap tolerates one machine more than expected (see `slackOf` in genesis.ts). */
+/** The most machines that can form a cluster together. Bootstrap tolerates one machine more than expected. */
 export const FOUNDERS_MAX = EXPECT_MAX + 1
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')
@@ -54,7 +54,7 @@ export const recordSchema = z.strictObject({
   network: digestSchema,
   expect: expectSchema,
   genesis: digestSchema.nullable(),
-  /** The genesis ID that the node's token is pinned to. A node with a pinned token never forms a cluster. */
+  /** The ID of the only cluster that the node's token may join, or null if the token may also form a new cluster. */
   pin: digestSchema.nullable(),
   /** Whether the node has datastore files on its disk. */
   datastore: z.boolean(),

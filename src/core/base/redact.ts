@@ -4,14 +4,17 @@ export const REDACTED = '[secret]'
 
 const TOKEN = /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
 
-/** Matches secrets; group 1 is not redacted. Bound repetitions against ReDoS: any pod can write log lines. */
+/**
+ * Patterns that match secrets. Capture group 1 is a prefix that stays visible. Avoid repetitions that backtrack without
+ * a bound, because any pod can write the log lines that are scanned (ReDoS).
+ */
 const SECRET_PATTERNS: readonly RegExp[] = [
   TOKEN,
   /()\/key\/swarm\/psk\S*[\s\S]*/g,
   /()-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----[\s\S]*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|$)/g,
   // Base64-encoded PEM keys, as in kubeconfigs. This also matches certificates, which have the same prefix.
   /()\bLS0tLS1CRUdJTi[\w+/=-]{20,}/g,
-  // Tokens of k3s (with and without the CA hash), of kubeadm (also in k3s and k0s), of service accounts.
+  // Tokens of k3s (with or without the CA hash), kubeadm bootstrap tokens, and service account tokens.
   /()K10[0-9a-f]{64}::\S+/g,
   /()\b[a-z0-9]{6}\.[a-z0-9]{16}\b/g,
   /()(?<![\w-])eyJ[\w-]{10,}\.[\w-]+\.[\w-]*/g,

@@ -25,11 +25,11 @@ interface SettingRow {
   /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
   /**
-   * Stops `config apply` from resetting an omitted setting to its default. `stays` always keeps the value. `program`
-   * keeps it unless the operator allows the reset, which would revert machines to their preinstalled binary.
+   * What `config apply` does if the file omits this setting, instead of resetting it. `stays` keeps the current value.
+   * `program` keeps it unless the operator allows the reset, which reverts k3s or k0s to the preinstalled binary.
    */
   readonly leftOut?: 'stays' | 'program'
-  /** The value is configured per machine. The plan only records its use, and `config set` cannot change it. */
+  /** Each machine has its own value, which `config set` cannot change. The cluster only records whether one is set. */
   readonly isOfMachine?: true
   /** The parsed configuration value is copied into the settings automatically, without conversion. */
   readonly isAsRead?: true

@@ -1,4 +1,7 @@
-/** Defines the core's settings. Bootstrap copies `cluster` into the plan, which then takes precedence. */
+/**
+ * Defines a node's settings. The `cluster` part is only the initial value for a new cluster; once the cluster has
+ * formed, the settings in the replicated cluster state (the plan) apply.
+ */
 
 import type * as z from 'zod'
 import type { clusterSettingsSchema } from '../plan/genesis.ts'
@@ -54,13 +57,16 @@ export interface Settings {
   readonly networkId: Digest
   /** The number of machines expected at bootstrap, from 1 to 512. */
   readonly expect: number
-  /** If the token is pinned, the genesis ID of the only cluster that this node may join. */
+  /** The ID of the only cluster that this node's token may join, or null if the token is not restricted. */
   readonly pin: Digest | null
   /** How long bootstrap waits for another machine to appear. */
   readonly settleMs: number
   /** If set, only these nodes may form the cluster (rule 9). */
   readonly founders: readonly NodeId[] | null
-  /** With `never` the machine also proposes no new cluster, because the proposer must be able to be a server. */
+  /**
+   * Whether this machine should become a server. With `never` it also does not propose a new cluster, because a
+   * proposal must contain at least one server.
+   */
   readonly serverPreference: 'prefer' | 'neutral' | 'avoid' | 'never'
   /** Lets the node participate even if its state directory does not survive a reboot. Intended for labs. */
   readonly allowEphemeral: boolean

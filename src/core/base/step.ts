@@ -17,7 +17,7 @@ export interface Step {
   dirty: boolean
 }
 
-/** Updates the durable state. The host writes it to disk before it runs any other effect (rule 2). */
+/** Updates the durable state, which is written to disk before any resulting message is sent (rule 2). */
 export function persist(step: Step, changes: Partial<Durable>): void {
   step.state.durable = { ...step.state.durable, ...changes }
   step.dirty = true

@@ -9,7 +9,7 @@ export const RECORD_RENEW_MS = 10_000
 export const RECORD_FORMED_RENEW_MS = 300_000
 /** A gossip record counts as stale after three missed renewals. */
 export const RECORD_FRESH_MS = 30_000
-/** How many record sequence numbers are reserved on disk at once, so that most renewals need no write. */
+/** How many gossip sequence numbers one disk write reserves, so that most gossip updates need no write. */
 export const RECORD_SEQ_BLOCK = 1_000
 /** The maximum number of stored gossip records. Records of non-members are evicted to make room. */
 export const RECORDS_MAX = 4_096
@@ -18,18 +18,18 @@ export const RECORDS_PER_MESSAGE = 64
 
 /** Clusters with at least this many members broadcast less, because traffic would grow quadratically. */
 export const LARGE_CLUSTER_FROM = 32
-/** From this cluster size on, only some nodes respond to a new node, and only one sends it all records. */
+/** From this cluster size on, only some nodes respond to a new node, and only one sends it all gossip records. */
 export const SHARED_WORK_FROM = 8
 /** The number of hash buckets for comparing gossip records. A full store has about 64 records per bucket. */
 export const RECORD_BUCKETS = 64
 /** The maximum number of records per gossip response. A new node fetches the rest from other peers. */
 export const RECORDS_PER_ANSWER = 2 * RECORDS_PER_MESSAGE
 /**
- * How many earlier plans are kept, so that a lagging peer can be sent a diff. This covers half a minute while nodes are
- * joining.
+ * How many earlier versions of the cluster state are kept, so that a lagging peer can be sent a diff. While many nodes
+ * are joining, this many versions are created in about half a minute.
  */
 export const PLANS_REMEMBERED = 16
-/** The pause between admission batches in a large cluster, because each batch makes every node write to disk. */
+/** How long a large cluster pauses between batches of joining nodes. Each batch makes every node write to disk. */
 export const ADMIT_PAUSE_MS = 2_000
 
 export const GOSSIP_BOOTSTRAP_MS = 1_000
@@ -44,12 +44,15 @@ export const RESTART_ASKED_MS = 60_000
 export const RESTARTS_ASKED_MAX = 8
 /** The minimum interval between requests for gossip records, because all peers would send the same ones. */
 export const RECORDS_ASK_MS = 500
-/** The number of peers per gossip round during bootstrap, and for announcing a plan. Other rounds use one. */
+/**
+ * How many peers a node gossips with per round during bootstrap, or to announce a new cluster state. At other times, a
+ * node gossips with one peer per round.
+ */
 export const GOSSIP_FANOUT = 2
 /** The maximum number of peers that an update is pushed to. */
 export const PUSH_MAX = 64
 
-/** The delay per rank before a node becomes a bootstrap candidate, so that candidates rarely compete. */
+/** Nodes propose a new cluster in a fixed order and this far apart, so that their proposals rarely compete. */
 export const CANDIDATE_RANK_WAIT_MS = 1_500
 /** How often a bootstrap candidate resends its requests. This exceeds a round trip on a bad link. */
 export const BOOTSTRAP_RETRY_MS = 400
@@ -57,12 +60,15 @@ export const BOOTSTRAP_RETRY_MS = 400
 export const LATENCY_MEASURED_MS = 2_000
 /** Machines with a higher latency are avoided as servers, because each datastore write takes a round trip. */
 export const SERVER_LATENCY_MAX_MS = 100
-/** How long a bootstrap candidate that has a quorum of promises waits for the remaining machines. */
+/** How long the proposer of a new cluster waits for the remaining machines once a quorum has answered. */
 export const BOOTSTRAP_GRACE_MS = 600
-/** The initial backoff of a rejected bootstrap candidate, plus as much jitter. Each rejection doubles it. */
+/**
+ * How long a node waits after its proposal for a new cluster is rejected, plus up to the same time as jitter. The delay
+ * doubles with each rejection.
+ */
 export const BOOTSTRAP_BACKOFF_MS = 700
 export const BOOTSTRAP_BACKOFF_MAX_MS = 10_000
-/** The longest time that a repeating bootstrap candidate is ignored, so that it cannot starve other candidates. */
+/** A node that keeps proposing a new cluster is ignored for up to this long, so that other proposers can finish. */
 export const CANDIDACY_PAUSE_MAX_MS = 60_000
 /**
  * How long bootstrap waits if a peer has datastore files but no cluster state. The files may belong to an existing
@@ -92,8 +98,8 @@ export const LEADER_QUORUM_MS = 6_000
 /** How long an agent that lost its connection to the leader waits for a reply over a new connection. */
 export const LEADER_RECONNECT_MS = 4_000
 /**
- * How long a cluster's only voter waits for a second server to sign its own promotion. This allows a few round trips
- * and a write.
+ * When a single-server cluster promotes a second server, that server must sign the change within this time, which
+ * allows for a few round trips and a disk write.
  */
 export const SECOND_VOTER_MS = 5_000
 /** The retry interval for messages that move a peer to another cluster generation. */
@@ -102,56 +108,68 @@ export const GENERATION_RETRY_MS = 2_000
 export const GENERATION_BEHIND_MS = 10_000
 /** How long a disconnected peer of another cluster generation stays in the status: three gossip rounds. */
 export const GENERATION_SHOWN_MS = 30_000
-/** How long `muster recover` waits for peers. This allows a round trip, a plan transfer and a slow write. */
+/** How long `muster recover` waits for peers: enough for a round trip, a state transfer and a slow disk write. */
 export const SURVEY_MS = 3_000
 /**
- * The maximum number of voter changes per cluster generation, because a returning node must verify every change.
- * Completing a removal and returning to earlier voters are exempt (plan.ts).
+ * How often the set of voting servers may change until `muster recover` resets the count. The limit exists because a
+ * returning node must verify every change. Finishing a removal and returning to an earlier set are exempt.
  */
 export const VOTER_CHANGES_MAX = 250
 
 export const CAUSES_MAX = 64
 
 /**
- * The shared address lease tolerates two lost renewals. Voters reserve the address one second longer, as a margin for
- * clocks and kernel timers. The address therefore moves four to five seconds after the lease holder loses power.
+ * How often the server that holds the virtual IP renews its lease. The lease outlasts two lost renewals, and the other
+ * servers wait one more second as a margin for clock drift. The IP therefore moves 4 to 5 s after a power loss.
  */
 export const ADDRESS_RENEW_MS = 1_000
 export const ADDRESS_LEASE_MS = 4_000
 export const ADDRESS_PROMISE_MS = 5_000
 
-/** How long a server keeps its manifests after a heartbeat. This tolerates one lost and one late heartbeat. */
+/**
+ * How long after the leader's last heartbeat a server may still apply manifests to Kubernetes. This tolerates one lost
+ * and one late heartbeat.
+ */
 export const MANIFEST_LEASE_MS = 6_000
 /**
- * A server must receive leader heartbeats for this long before it applies manifests again. A burst of delayed
- * heartbeats would not prove that its manifests are current.
+ * A server must receive leader heartbeats for this long before it applies manifests again, because a short burst of
+ * delayed heartbeats would not prove that the server's manifests are current.
  */
 export const MANIFEST_STEADY_MS = 3_000
-/** The longest that an unreachable server's manifest lease can last, even if a deposed leader renews it. */
+/**
+ * The longest time that a disconnected server may keep applying old manifests, even if it still gets heartbeats from a
+ * deposed leader.
+ */
 export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
 
 /** The timeout for a voter's TCP probe of a kubelet. The kernel retransmits a lost SYN after one second. */
 export const PROBE_MS = 2_000
 /** How often the leader requests kubelet probes. This allows one probe and a slow round trip. */
 export const PROBE_ROUND_MS = 3_000
-/** How long a probe result is valid, measured from the request. It lasts until the next result is due. */
+/** How long a kubelet probe's result is valid after it was requested: until the next probe's result is due. */
 export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
 /** The maximum number of machines that are probed in one round. */
 export const PROBED_MAX = 64
-/** The minimum failover delay for a machine on a relayed mesh path, which a muster restart also interrupts. */
+/**
+ * The minimum failover delay for a machine whose VPN traffic is relayed. Relayed traffic passes through the muster
+ * daemon, so a mere restart of the daemon makes the machine look dead.
+ */
 export const FAILOVER_RELAYED_MS = 60_000
 /** Failover ends once a machine has been unreachable this long, because Kubernetes has moved its pods by then. */
 export const FAILOVER_END_MS = 8 * 60_000
-/** Machines unreachable this long no longer count in the check for a mass outage. This exceeds FAILOVER_END_MS. */
+/**
+ * Failover is suppressed if most machines are unreachable at once. That check ignores machines that have been
+ * unreachable for this long. The value must exceed FAILOVER_END_MS.
+ */
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
 /** The polling interval for the apps that a rollout waits for. */
 export const APPS_LOOK_MS = 2_000
-/** How long the core waits for the host to report app readiness. This exceeds the host's request timeouts. */
+/** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
- * A rollout that waits longer than this for apps reports a problem. If the leader does not know which apps were healthy
- * before the rollout, it stops waiting.
+ * A rollout that waits longer than this for apps reports a problem. The rollout also stops waiting then if it is an OS
+ * rollback, or if the leader does not know which apps were healthy before the rollout.
  */
 export const APPS_OVERDUE_MS = 5 * 60_000
 
@@ -168,13 +186,13 @@ export const IDLE_MEMBER_HEARTBEAT_MS = 4_000
 export const FULL_RATE_HEARTBEATS_MAX = 128
 /** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
 export const FACTS_REPEAT_MS = 10_000
-/** A disconnected node counts as unreachable this long after its last message. One heartbeat may be lost. */
+/** A disconnected node counts as unreachable this long after its last message. */
 export const SILENT_MS = 3_000
 /** A connected node counts as unreachable this long after its last message. This exceeds heartbeat intervals. */
 export const CONNECTED_SILENT_MS = 6_000
 /**
- * The liveness timeout for a connected agent in a large cluster. Liveness changes are broadcast, so with a shorter
- * timeout a brief delay of many agents would cause enough traffic to delay them again.
+ * A connected agent in a large cluster counts as unreachable after this time. Every change of reachability is
+ * broadcast, so a shorter timeout could turn brief congestion into a flood of updates that causes more congestion.
  */
 export const LARGE_CLUSTER_SILENT_MS = 10_000
 /** How long a node has to reconnect before it counts as unreachable. */
@@ -185,7 +203,7 @@ export const JOIN_RETRY_MS = 1_000
 /** How often a replaced server asks to rejoin the cluster. */
 export const RETURN_RETRY_MS = 10_000
 
-/** The minimum interval between requests for a genesis, because many peers advertise the same one at once. */
+/** The minimum interval between requests for a cluster's initial state (genesis), which many peers offer at once. */
 export const GENESIS_ASK_MS = 500
 /**
  * How long bootstrap waits for a peer to prove its claim that a cluster already exists. This is long enough for a rack
@@ -201,7 +219,10 @@ export const ELECTING_MS = 10_000
 /** The time within which machines normally discover each other, even over a slow DHT. */
 export const DISCOVERY_MS = 30_000
 
-/** How long a starting voter waits for peers to report its past signatures. This covers a site-wide boot. */
+/**
+ * How long a starting server waits for peers to report what it has signed before, which reveals whether its disk was
+ * restored from an old copy. The time allows the peers to boot after a site-wide power cut.
+ */
 export const RECALL_MS = 10_000
 export const RECALL_RETRY_MS = 1_000
 
@@ -210,11 +231,11 @@ export const PERMIT_RETRY_MS = 500
  * All approvals (permits) for taking a server down must arrive within this time, which is one round trip on a bad link.
  */
 export const PERMIT_ROUND_MS = 3_000
-/** A reboot permit expires after this time, because another server may have gone down since. */
+/** The servers' approval of a reboot expires after this time, because another server may have gone down since. */
 export const REBOOT_PERMIT_MS = 60_000
 /**
- * A healthy server that gets no permits for this long releases the disruption lock, so that others can proceed. This
- * exceeds an election, a datastore leader change and the boot of a network switch.
+ * A healthy server releases the disruption lock if the other servers have not approved its restart within this time, so
+ * that other operations can proceed. An election or the reboot of a network switch takes less time.
  */
 export const DECLINE_MS = 60_000
 /** The server that initialises the datastore loses the disruption lock if it is unreachable for this long. */
@@ -234,13 +255,19 @@ export const UPGRADE_ERROR_MS = 60_000
 export const OS_STEADY_MS = 10_000
 /** The time allowed for a reboot in a rollout (drain, firmware, memory tests), excluding the health deadline. */
 export const OS_ROLLOUT_STEP_MS = 20 * 60_000
-/** A server without a leader for this long is part of no quorum. This exceeds any election, lease or permit. */
+/**
+ * A server that has had no leader for this long counts as isolated. By then, every vote, lease and approval that it
+ * gave has expired, so no quorum depends on the server.
+ */
 export const ISOLATED_MS = 90_000
 /** A server checks every 1 to 2 s whether it is isolated. A gap longer than this means that its process was frozen. */
 export const ISOLATED_GAP_MS = 10_000
-/** How long a leaderless datastore may go without answering: k3s exits without a quorum, and etcd is slow. */
+/**
+ * A local etcd member that reported having no leader is assumed to still have none for this long if it stops answering.
+ * Such gaps are normal, because k3s exits and etcd answers slowly while there is no quorum.
+ */
 export const DATASTORE_SILENT_MS = 30_000
-/** How long a guarded command waits for permits (two rounds) before it is told which voters are missing. */
+/** How long `muster run` waits for the servers' approval before it is told which servers have not approved. */
 export const GUARDED_COMMAND_ASK_MS = 6_000
 /** The disruption lock is released if `muster run` leaves it unused for this long, which allows for a slow start. */
 export const GUARDED_COMMAND_ABANDONED_MS = 15_000
@@ -248,35 +275,39 @@ export const GUARDED_COMMAND_ABANDONED_MS = 15_000
 export const GUARDED_COMMAND_FRESH_MS = 4_000
 /** An unreachable lock holder is reported once it has held the lock this long. Most reboots take less time. */
 export const HOLDER_SILENT_MS = 2 * 60_000
-/** How long an agent waits for its secret before it asks the next server. */
+/** How long an agent waits for a server to send the secret for joining Kubernetes, before it asks another server. */
 export const SECRET_RETRY_MS = 1_000
 /** How often problems are evaluated, so that the status can show when each one began. */
 export const PROBLEMS_MS = 5_000
-/** How often a blocked node rebroadcasts its problem, so that newly connected peers receive it. */
+/** How often a node resends its most serious problem to its peers, so that newly connected peers receive it. */
 export const SHARED_PROBLEM_REPEAT_MS = 10_000
 export const SHARED_PROBLEM_GONE_MS = 30_000
 /** How often the leader checks for failed servers and advances removals. */
 export const MEMBERSHIP_MS = 500
 /**
- * A server forgets how long its peers have been down if it was itself away this long. A reboot or update is shorter.
+ * A server discards its counters of peer downtime if it could not observe the peers for this long. The counters survive
+ * a reboot or update, which takes less time.
  */
 export const SILENCE_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const DOWNTIME_SAVE_MS = 60_000
-/** A server's removal is cancelled once it has been unsafe for this long. Rebooting servers are back by then. */
+/** A server's removal is cancelled if it would have broken the quorum for this long, which outlasts a reboot. */
 export const REMOVAL_UNSAFE_MS = 120_000
-/** The replacement delay grows by this factor each time that replaced servers return (server-replacement.ts). */
+/** The wait before an unreachable server is replaced grows by this factor whenever a replaced server comes back. */
 export const REPLACE_BACKOFF_FACTOR = 4
 /** The upper limit of the backoff for replacing a server. It covers a weekend. */
 export const REPLACE_BACKOFF_MAX_MS = 72 * 60 * 60_000
-/** How long the leader holds back other changes after a promotion, so that a second promotion can follow. */
+/**
+ * After promoting an agent to server, the leader delays removals and rollouts for up to this long, so that a second
+ * promotion can first make the number of servers odd again.
+ */
 export const NEXT_PROMOTION_MS = 5_000
-/** How long a command waits for the leader's answer. This allows an election and a few plan entries. */
+/** How long a command waits for the leader's answer: enough for an election and a few commits. */
 export const COMMAND_WAIT_MS = 15_000
 export const COMMAND_RETRY_MS = 1_000
-/** How long a starting voter looks for a clone at its previous addresses: a few round trips on a bad link. */
+/** How long a starting server tries its previous addresses to find out whether a clone of itself runs there. */
 export const CLONE_SEARCH_MS = 3_000
-/** A clone counts as gone if it is not seen for this long. The host checks every ten seconds. */
+/** A clone of this machine counts as gone if it is not seen for this long. The daemon checks every ten seconds. */
 export const CLONE_GONE_MS = 60_000
 export const REMOVED_NOTIFY_MS = 5_000
 /** The status reports a disruption lock that is held for longer than this. */
@@ -290,15 +321,15 @@ export const PUBLISH_MS = 10 * 60_000
  * reply.
  */
 export const CONTENT_SETTLE_MS = 10_000
-/** How long a node has to start a download before the next node in order tries. */
+/** Nodes that need the same file try to download it one after another, and each has this long to start. */
 export const DOWNLOAD_STAGGER_MS = 4_000
 /** A download counts as stalled after this long without progress. This exceeds a slow time to first byte. */
 export const CONTENT_STALL_MS = 15_000
 
-/** The default for `volume_backups`. It limits the data lost with a machine, but each backup pauses the app. */
+/** The default interval between volume backups. A shorter one would lose less data, but pause apps more often. */
 export const VOLUME_BACKUPS_MS = 3_600_000
 
-/** The default for `failover_after`. By then a connected server has missed two heartbeats, and an agent one. */
+/** How long a machine may be unreachable before failover, by default: two missed heartbeats, or one for an agent. */
 export const FAILOVER_AFTER_MS = 6_000
 /** The upper limit of `failover_after`. After about six minutes, Kubernetes moves the pods by itself. */
 export const FAILOVER_AFTER_MAX_MS = 5 * 60_000

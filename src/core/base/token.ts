@@ -26,7 +26,7 @@ export interface Token {
   /** The number of machines expected at bootstrap (1 to 512). Null if the token comes from another program. */
   readonly expect: number | null
   readonly network: string
-  /** The genesis ID of the only cluster that this token joins. Null if the token may form a new cluster. */
+  /** The ID of the only cluster that this token joins. Null if the token may form a new cluster. */
   readonly pin: Digest | null
   /** The original network ID, which a rotated token preserves. If null, the ID is derived from the secret. */
   readonly networkId: Digest | null
@@ -69,7 +69,7 @@ export function makeToken(
   return { secret: new Secret(secret), expect, network, pin, networkId: null }
 }
 
-/** Creates the token for a rotated secret. The token is pinned to the cluster with this genesis ID. */
+/** Creates the new network token after a secret rotation. The token can join only the given cluster. */
 export const rotatedToken = (
   { expect, network }: Pick<Token, 'expect' | 'network'>,
   secret: Uint8Array,
@@ -150,7 +150,7 @@ function parseBody(body: Uint8Array): Token {
   const nameEnd = head + 3 + length
   const more = body.subarray(nameEnd)
   if (body.length < nameEnd || ![0, PIN_BYTES, PIN_BYTES + ID_BYTES].includes(more.length)) throw truncated()
-  // A DNS label is ASCII; other text is refused below.
+  // Decoding as ASCII is enough, because a network name that is not a DNS label is rejected below.
   const network = String.fromCharCode(...body.subarray(head + 3, nameEnd))
   const pin = more.length === 0 ? null : digest(bytesToHex(more.subarray(0, PIN_BYTES)))
   const networkId = more.length <= PIN_BYTES ? null : digest(bytesToHex(more.subarray(PIN_BYTES)))
@@ -186,7 +186,7 @@ export const backupKey = ({ secret }: Token, salt: Uint8Array): Secret<Uint8Arra
 export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Array =>
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
-/** Derives an opaque name for the rendezvous server: the network's if `seat` is null, otherwise that node's. */
+/** Derives an opaque name under which the rendezvous server knows this network, or the node `seat` if it is given. */
 export const tableName = ({ secret, network }: Token, seat: NodeId | null): string =>
   bytesToHex(
     hkdf(
@@ -206,7 +206,10 @@ export interface TokenKeys {
   readonly networkId: Digest
 }
 
-/** Derives keys from the secret and name only, so that nodes with different `expect` can connect and report it. */
+/**
+ * Derives the network's keys from the token's secret and network name. The expected machine count is left out, so that
+ * nodes that disagree on the count can still connect and report the mismatch.
+ */
 export function deriveKeys(token: Token): TokenKeys {
   const derive = (label: string, length: number): Uint8Array =>
     hkdf(sha256, token.secret.reveal(), utf8ToBytes(token.network), utf8ToBytes(`muster ${label}`), length)

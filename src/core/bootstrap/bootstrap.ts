@@ -42,7 +42,7 @@ import { type BootstrapRefusal, bootstrapRefusal } from './refusal.ts'
 interface Candidacy {
   readonly term: Term
   readonly promises: Map<NodeId, BootstrapPromise>
-  /** Previously accepted proposals that peers attached to their promises, by genesis ID. */
+  /** The cluster proposals that peers had already accepted and reported in their Paxos promises, by cluster ID. */
   readonly proposals: Map<Digest, Proposal>
   quorumAt: Millis | null
   proposal: { readonly value: Proposal; readonly id: Digest } | null
@@ -60,12 +60,15 @@ export interface BootstrapState {
   backoffMs: number
   /** Since when a quorum of eligible machines has been continuously visible. */
   readySince: Millis | null
-  /** When another node last became a candidate or proposed a genesis. */
+  /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
   othersAt: Millis | null
   readonly stood: Map<NodeId, CandidacyCount>
   /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]
-  /** Whether this process accepted a genesis. If so, the disk cannot be a stale copy from before that point. */
+  /**
+   * Whether this daemon process accepted the proposal for a new cluster. If so, the node cannot have signed anything in
+   * that cluster before, and can skip the check for an outdated disk (recall.ts).
+   */
   hasAccepted: boolean
 }
 
@@ -100,7 +103,7 @@ export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
 export function tickBootstrap(step: Step): void {
   const { state, now } = step
   const { founding } = state
-  // The genesis may have been certified in this step. It is persisted first, and node.ts then enters the cluster.
+  // Stop proposing as soon as a cluster is agreed, even if node.ts has not yet entered that cluster.
   if (state.durable.genesis !== null) {
     founding.candidacy = null
     return
@@ -118,7 +121,7 @@ export function tickBootstrap(step: Step): void {
   if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
-/** Once a quorum is visible, bootstrap waits at most this multiple of the settle time for more machines. */
+/** Bootstrap waits `settleMs` after each new machine appears, but with a quorum at most this many times as long. */
 const SETTLE_TIMES = 6
 
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
@@ -144,8 +147,8 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
 }
 
 /**
- * A machine that cannot be a server may only repeat an already accepted cluster proposal (genesis), because a proposal
- * of its own might contain no server.
+ * Whether this node may propose a cluster. A node that must never be a server may only repeat a proposal that it has
+ * already accepted, because a proposal of its own might contain no server.
  */
 const mayPropose = ({ claim, durable }: NodeState): boolean =>
   claim.serverPreference !== 'never' || durable.founding.accepted !== null
@@ -182,8 +185,8 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   }
   if (state.durable.genesis !== null || now < candidacy.retryAt) return
   candidacy.retryAt = after(step, candidacy.retryMs)
-  // Back off once requests or replies carry a genesis. On a 32 kbit/s link, one genesis every 400 ms fills the queue
-  // until all replies arrive too late.
+  // Retry less often once the messages contain a full cluster proposal. On a 32 kbit/s link, one such message every 400
+  // ms fills the send queue until all replies arrive too late.
   if (state.durable.founding.accepted !== null)
     candidacy.retryMs = Math.min(2 * candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   for (const id of known) {
@@ -197,7 +200,10 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   }
 }
 
-/** Returns how long to wait for missing promises. Newly connected peers get extra time to measure latencies. */
+/**
+ * Returns until when to wait for missing Paxos promises. A newly connected peer gets extra time, because it measures
+ * its latencies before it answers.
+ */
 const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly NodeId[]): number =>
   Math.max(
     0,
@@ -246,7 +252,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     sendRefusal(step, from, message.term, refusal)
     return
   }
-  // A retransmitted request gets the same promise, unless this node has already accepted a genesis in that term.
+  // A retransmitted Paxos prepare request is answered again, unless a proposal was already accepted in that term.
   const repeated = message.term === founding.term && founding.candidate === from
   if (message.term <= founding.term && !repeated) {
     sendRefusal(step, from, message.term, 'term')
@@ -269,9 +275,8 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 }
 
 /**
- * Whether to delay a Paxos promise until latencies are measured. The promise states whether this machine is suitable as
- * a server, which depends on its latency. Only a new connection to the candidate causes a delay, regardless of which
- * other peers connect.
+ * Whether to delay a Paxos promise until latencies are measured, because the promise states whether this machine is
+ * close enough to the others to be a server. The delay is limited, counted from when the proposer connected.
  */
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
@@ -410,7 +415,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
   const held = founding.accepted
   const again = held !== null && held.layers.at(-1)?.term === message.term
   if (again) {
-    // Accept only one genesis per term (rule 2). A retransmitted proposal gets the same answer.
+    // Accept only one cluster proposal per term (rule 2). A retransmitted proposal gets the same answer.
     if (genesisIdOf(step.crypto, held.genesis) !== id) {
       refuse(step, from, 'propose', 'a second genesis in one term')
       return

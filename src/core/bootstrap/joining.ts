@@ -1,6 +1,6 @@
 /**
- * Lets a node without a genesis find and join a cluster. Anyone with the token can advertise a genesis, so it counts
- * only after its certificate is verified, or during a short grace period for fetching the certificate.
+ * Lets a node find and join an existing cluster. Anyone with the token can claim that a cluster exists, so the claim is
+ * believed only briefly, unless the signatures on that cluster's initial state (genesis) are verified.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -15,16 +15,16 @@ import type { NodeState } from '../state.ts'
 
 export interface JoiningState {
   askAt: Millis
-  /** The last refusal to join a cluster, kept so that it is logged only once. */
+  /** Why this node last refused to join a cluster. It is kept so that the same reason is logged only once. */
   refused: string
-  /** The verified geneses of other clusters. This node forwards them together with its own. */
+  /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
   readonly proven: Map<Digest, CertifiedGenesis>
   /**
    * The IDs of clusters that peers advertise but have not proven, each with the time until which it delays bootstrap.
    */
   readonly claimed: Map<Digest, Millis>
   trusted: number
-  /** When this node first saw a machine that has datastore files but no genesis. */
+  /** When this node first saw a machine that has datastore files but belongs to no cluster. */
   dataShownAt: Millis | null
 }
 
@@ -69,7 +69,7 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node without a cluster refetches even a verified genesis, because its reason not to join may have gone away.
+  // A node without a cluster asks again about a cluster that it once refused, because the reason may have gone away.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -103,7 +103,7 @@ export function handleGenesisShare(
   const named = genesisIdOf(crypto, certified.genesis)
   if (named === state.genesisId) return
   const mayJoin = state.genesisId === null && state.blocked === null
-  // Verifying hundreds of signatures is expensive, so a node that will not join ignores unadvertised geneses.
+  // Verifying hundreds of signatures is expensive, so skip a cluster that this node cannot join and no peer advertised.
   if (!mayJoin && !joining.claimed.has(named)) return
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {

@@ -1,4 +1,4 @@
-/** Builds and verifies genesis proposals, so that no candidate can ignore an already accepted genesis (rule 1). */
+/** Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1). */
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
@@ -45,7 +45,7 @@ export function validPromise(
   )
 }
 
-/** Checks that a promise which reports an accepted genesis comes with a valid proposal for that genesis. */
+/** Checks a peer's claim to have accepted a cluster proposal: the attached proposal must be valid and match. */
 export function provesAccepted(
   step: Step,
   accepted: { readonly term: Term; readonly genesis: Digest },

@@ -1,6 +1,6 @@
 /**
- * Sets the server preference to `avoid` if this machine's latency to the others is too high for a datastore. Every
- * release then picks the machine last as a server. A configured preference takes precedence.
+ * Sets this machine's server preference to `avoid` if its latency to the others is too high for etcd, so that it is the
+ * last choice for the server role. A preference in the configuration takes precedence.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'

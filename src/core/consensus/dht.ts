@@ -1,4 +1,4 @@
-/** Publishes the leader's record in the DHT, and dials the leaders that a lookup returns. */
+/** Publishes the leader's addresses and proof of election in the DHT, and dials the leaders that a lookup returns. */
 
 import { after, log, type Step } from '../base/step.ts'
 import { PUBLISH_MS } from '../base/timing.ts'

@@ -82,7 +82,7 @@ function loseLeader(step: Step): void {
   becomeLeaderless(step, replication.leaderTerm)
 }
 
-/** Forgets the current leader when a certified plan proves a later term, so that the new leader is accepted. */
+/** Forgets the current leader when a committed entry shows a later term, so that the new leader is accepted. */
 export function leaveTermBehind(step: Step, proven: Term): void {
   const { replication } = step.state
   if (proven <= replication.leaderTerm) return
@@ -100,8 +100,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // The leader's last reply to an agent may be old, so the agent's timeout could expire at once. Reset it to leave just
-  // enough time to reconnect.
+  // Reset the agent's leader timeout to leave just enough time to reconnect. Agents hear from the leader only every few
+  // seconds, so the timeout could otherwise expire at once.
   const timeoutMs = leaderSilentAfterMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
@@ -133,8 +133,8 @@ function askForVotes(step: Step, pre: boolean): void {
 }
 
 /**
- * Advances the election once a majority has granted its votes. Rejections are not counted, because they would have
- * decided only one of 210 simulated elections, which had a leader 0.6 s later anyway.
+ * Advances the election once a majority has granted its votes. A lost election simply times out: counting rejections
+ * would have shortened only one of 210 simulated elections, by at most 0.6 s.
  */
 function countVotes(step: Step): void {
   const { state } = step
@@ -171,7 +171,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   send(step, from, { ...answer, signature: step.crypto.sign(voteStatement(era, message.term, from)) })
 }
 
-/** Whether another leader is still alive. This keeps a flapping node from deposing it (leader stickiness). */
+/** Whether this node has a live leader other than the candidate. If so, it refuses to vote (leader stickiness). */
 export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
   const { leader, heardLeader } = state.replication
   if (leader === null || leader === candidate) return false
@@ -179,8 +179,8 @@ export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
 }
 
 /**
- * Sends a rejection with this node's term, also to a leader of an earlier term. For example, a node that lost the
- * election in term 3 can neither follow nor replace the leader of term 2 until that leader learns of term 3.
+ * Sends a vote rejection with this node's term. A leader with a lower term gets this message too, because this node can
+ * neither follow nor replace that leader until the leader learns of the higher term and steps down.
  */
 export function refuseVote(step: Step, to: NodeId, pre = false): void {
   const { state } = step
@@ -245,7 +245,7 @@ export function voterAnswered(step: Step, from: NodeId): void {
   if (votersOf(step.state).includes(from)) step.state.replication.acked.set(from, step.now)
 }
 
-/** @returns false if this term has another leader already */
+/** Makes this node a follower of `leader`. Returns false if the term already has another leader. */
 export function followLeader(step: Step, leader: NodeId, inTerm: Term): boolean {
   const { replication } = step.state
   const isKnown = replication.leader !== null && replication.leaderTerm === inTerm

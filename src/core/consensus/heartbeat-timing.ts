@@ -19,11 +19,13 @@ export function memberHeartbeatMs(state: NodeState): number {
   return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, members / FULL_RATE_HEARTBEATS_MAX))
 }
 
-/** Whether a new OS image is on trial. It may break networking, so a lost leader must be detected quickly. */
+/**
+ * Whether the machine is test-booting a new OS image. Heartbeats are faster then, in case the image breaks networking.
+ */
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // An agent that has signed its own promotion to voter is no longer `idle`, and sends heartbeats more often.
+  // An agent that is being promoted to server already takes part in elections, so it sends heartbeats more often.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS

@@ -51,13 +51,13 @@ export interface HeartbeatState {
   readonly backBy: Map<NodeId, Millis>
   /** Leader only: the plan index that each node last reported. */
   readonly indexes: Map<NodeId, number>
-  /** Leader only: the version of the leader's view that each node has received. */
+  /** Leader only: which version of the leader's summary of all members each node has received. */
   readonly seen: Map<NodeId, number>
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
   sentFacts: string
   sentFactsAt: Millis
-  /** The content and time of the last heartbeat. An agent sends fewer heartbeats while the content is current. */
+  /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
   /** The urgent part of the status as last sent. A change triggers an immediate heartbeat. */
   sentNews: string
@@ -126,8 +126,8 @@ function hasStaleFacts(state: NodeState, id: NodeId): boolean {
 }
 
 /**
- * Returns a node's stage. A node counts as `blocked` only after its heartbeats have been missing for a while, because
- * it may just have woken up.
+ * Returns a node's lifecycle stage. A connected node that sends no heartbeats is shown as `blocked`, but only after a
+ * delay, because the node may just have resumed from suspend.
  */
 function stageIn(state: NodeState, id: NodeId): NodeStage {
   const told = state.heartbeats.facts.get(id)
@@ -153,7 +153,10 @@ export function nodeDisconnected(step: Step, id: NodeId): void {
   else state.heartbeats.backBy.delete(id)
 }
 
-/** Provides this node's status. Heartbeats carry `whole`, and a change in `news` triggers one immediately. */
+/**
+ * Builds this node's status. `whole` is the full status for a heartbeat. `news` is its urgent part, and a change in
+ * that part triggers a heartbeat immediately.
+ */
 export interface OwnFacts {
   readonly whole: (step: Step) => NodeFacts
   readonly news: (step: Step) => string
@@ -164,7 +167,8 @@ export function tickHeartbeats(step: Step, own: OwnFacts): void {
   if (certifiedOf(state) === null || state.blocked !== null) return
   const { leadership } = state.replication
   if (leadership !== null) {
-    // Process queued messages first, since they may show that nodes are alive. Only a new leader does not wait.
+    // Delay the heartbeat while incoming messages are queued, because they may show that more nodes are alive. A new
+    // leader's first heartbeat is never delayed.
     const isNew = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNew)) return
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
@@ -231,7 +235,7 @@ function refreshView(step: Step, own: NodeFacts): void {
   if (changed) view.version = version
 }
 
-/** The maximum length of a node's OS problem in the leader's view. The node's own status has the full text. */
+/** The leader truncates each node's OS error to this length before forwarding it to the other members. */
 const PROBLEM_LENGTH_MAX = 160
 
 function osSummary(told: OsReport | null): OsSeen | null {
@@ -435,8 +439,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   if (certified !== null && message.planIndex < certified.index) {
     sharePlan(step, from, message.planIndex)
   }
-  // Reply only to agents, because the leader sends periodic heartbeats to voters anyway. A new term in the reply makes
-  // the agent resend its status.
+  // Reply only to agents, because servers get the leader's periodic heartbeats anyway.
   if (!votersOf(state).includes(from)) answerHeartbeat(step, from, isOurTerm ? message.seen : 0)
 }
 
@@ -485,10 +488,10 @@ function askNamedLeader(step: Step, leader: NodeId): void {
 function applyView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
   const { heartbeats } = state
   if (told === null) return
-  // After this node restarts, ignore incremental updates until the leader has sent its complete view.
+  // Ignore incremental updates until this term's leader has sent its complete summary of the members.
   const isSameTerm = heartbeats.view.term === fromTerm
   if (!told.whole && !isSameTerm) return
-  // Ignore an out-of-order view, because the leader would not resend the newer data that it overwrites.
+  // Ignore an update that arrives out of order, because it would overwrite newer data that the leader will not resend.
   if (isSameTerm && told.version < heartbeats.view.version) return
   const nodes = told.whole ? new Map<NodeId, VersionedNodeView>() : heartbeats.view.nodes
   for (const node of told.nodes) nodes.set(node.id, { ...node, version: told.version })

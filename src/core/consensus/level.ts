@@ -1,6 +1,6 @@
 /**
- * Chooses the format level of a new cluster (rule 16): the highest level that all founders support. The genesis always
- * has the first level, so the first entry sets the level. After that entry, only an operator can raise it.
+ * Chooses the data format level of a new cluster: the highest that all initial members support (rule 16). A cluster
+ * always forms at the lowest level, and its first log entry sets the chosen level. Only an operator can raise it later.
  */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
@@ -16,7 +16,7 @@ import type { Leadership } from './roles.ts'
 /** How long a new cluster's leader waits to learn which format level each initial member supports. */
 const UNKNOWN_FOUNDER_WAIT_MS = 60_000
 
-/** The highest format level that each founder supported during bootstrap. */
+/** The highest format level that each initial member of the cluster supported during bootstrap. */
 export const founderLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
 export type FounderLevels = z.infer<typeof founderLevelsSchema>
 
@@ -33,7 +33,7 @@ export function storeFounderLevels({ state, effects }: Step): void {
   if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
   const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
   if (!mayLead) return
-  // Until the genesis is certified, any machine may become a founder.
+  // Until the cluster has formed, any known machine may become one of its initial members.
   const founders =
     genesis?.genesis.members.map(({ id }) => id) ??
     [...new Set([...state.founderLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
@@ -62,7 +62,8 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   leadership.isFirst = false
   const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
-  // The genesis has no fields for these settings.
+  // Collect the configured settings that the cluster's initial state could not store, because it uses the oldest
+  // format.
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )

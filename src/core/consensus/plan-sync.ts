@@ -1,4 +1,7 @@
-/** Distributes certified (committed) plans. A node acts only on these, and its index never decreases (rule 3). */
+/**
+ * Distributes committed versions of the cluster state (the plan). A node acts only on a committed version, and never
+ * goes back to an earlier one (rule 3).
+ */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, persist, refuse, type Step, send } from '../base/step.ts'
@@ -77,8 +80,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // A node whose disk is an outdated copy adopts no plan. It still keeps the plan's signatures, which their signers
-    // ask for to check whether their own disks are outdated.
+    // This node's disk is an outdated copy, so it does not adopt the new cluster state. It still keeps the signatures,
+    // because other servers ask for them to check whether their own disks are outdated.
     keepSignatures(step, certified)
     return
   }
@@ -90,8 +93,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
     return
   }
   adoptCertified(step, certified)
-  // The leader pushes plans to connected peers, and to others at their next heartbeat. A plan therefore needs to be
-  // announced only if it came from another node, or if heartbeats are infrequent.
+  // Announce the new cluster state by gossip only if peers may not get it from the leader soon: when this node got it
+  // from a node other than the leader, or when heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS)
     announce(step, GOSSIP_FANOUT)
 }
@@ -126,7 +129,7 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   }
   keepSignatures(step, certified)
   blockIfRemoved(step)
-  // The plan proves that its term had a leader, so nobody may act in an earlier one.
+  // A committed entry proves that its term had a leader, so this node must leave any earlier term.
   if (certified.term > voting.term) enterTerm(step, certified.term)
   if (replication.leadership === null) leaveTermBehind(step, certified.term)
   log(step, 'info', 'plan.certified', {
@@ -141,7 +144,7 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   )
     state.heartbeats.nextAt = step.now
   const { leadership } = replication
-  // A voter had a newer plan than this leader. Drop the pending entry, so that it is proposed again on the new base.
+  // Drop the leader's pending entry, because it is based on the cluster state that has just been superseded.
   if (leadership !== null) leadership.pending = null
   // A new voter checks whether its disk is a stale copy that lacks signatures it made earlier.
   if (!wasVoter && isVoter(state)) beginRecall(step)
@@ -149,9 +152,9 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
 }
 
 /**
- * Rebases this voter's uncommitted entry onto a newly certified plan. Returns null if the plan supersedes the entry,
- * and 'lost' if the two conflict. For example, if the voter signed 2.5 = base + A + B, and base + A is certified as
- * 1.5, the result is B on top of 1.5.
+ * Rebases this voter's uncommitted entry onto a newly committed cluster state. For example, if the entry has changes A
+ * and B, and A has been committed, the result has only B. Returns null if the committed state supersedes the entry, and
+ * 'lost' if the two conflict.
  */
 function rebaseEntry(
   step: Step,

@@ -3,7 +3,7 @@
  * so its own signature on anything newer than its disk proves that the disk is stale.
  *
  * A starting voter asks all members what it has signed ("recall"). Until they answer, or for at most {@link RECALL_MS},
- * it does not vote, sign, grant permits or start its datastore. The timeout lets a site recover from a power cut. Proof
+ * it does not vote, sign, allow reboots or start its datastore. The timeout lets a site recover from a power cut. Proof
  * of a stale disk, even if it arrives later, stops the voter until an operator resets the machine.
  */
 
@@ -24,9 +24,12 @@ export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 export interface RecallState {
   /** The voting state that was on disk at startup. Null once this process has signed anything. */
   remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
-  /** Whether this voter has started checking that its disk is not a stale copy. */
+  /** Whether this server has started to check that its disk was not restored from an old copy. */
   began: boolean
-  /** The deadline of the stale-disk check, during which the voter signs nothing. Null if no check is running. */
+  /**
+   * Until when this server waits for peers to confirm that its disk is up to date, or null if it is not waiting. The
+   * server signs nothing during the wait.
+   */
   until: Millis | null
   askAt: Millis
   readonly told: Set<NodeId>
@@ -70,7 +73,10 @@ export function noteSigned({ recall }: NodeState): void {
   recall.remembered = null
 }
 
-/** Advances the stale-disk check. Returns true if the check has just ended and the node may now vote. */
+/**
+ * Advances the startup check that this server's disk was not restored from an old copy. Returns true if the check has
+ * just ended and the server may now vote.
+ */
 export function tickRecall(step: Step): boolean {
   const { state, now } = step
   const { recall } = state
@@ -93,7 +99,7 @@ function awaitedMembers(state: NodeState): NodeId[] {
   return members.map(({ id }) => id).filter((id) => id !== state.id && !state.recall.told.has(id))
 }
 
-/** Asks a newly connected member what this voter has signed, even if the startup wait has already ended. */
+/** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
   if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer)) ask(step, peer)
@@ -145,7 +151,7 @@ export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recal
   })
 }
 
-/** Remembers the signatures on a verified plan, so that their signers can later detect a stale disk. */
+/** Remembers who signed a committed entry, so that each signer can later check whether its own disk has lost data. */
 export function keepSignatures(
   step: Step,
   { plan, base, term, index, signatures, chain }: CertifiedPlan,
@@ -168,7 +174,7 @@ export function keepVote({ recall }: NodeState, node: NodeId, vote: SignedVote):
   if (vote.term >= (recall.votes.get(node)?.term ?? -1)) recall.votes.set(node, vote)
 }
 
-// --- evidence in plans and leader records --------------------------------------------------------------
+// --- detecting an outdated disk from this node's own signatures ----------------------------------------
 
 export function checkForgottenEntry(step: Step, certified: CertifiedPlan): void {
   const { state, crypto } = step

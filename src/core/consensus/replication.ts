@@ -85,7 +85,7 @@ export function tickReplication(step: Step): void {
     return
   }
   tickElection(step)
-  // A lone voter may just have elected itself.
+  // Append any queued changes now, because a cluster's only voter may just have elected itself leader.
   appendNext(step)
 }
 
@@ -132,7 +132,7 @@ function appendNext(step: Step): void {
     leadership.queue.shift()
     // Check the quorum again, because a removal that was safe when it was queued may no longer be safe.
     const goes = changed === null ? null : leavingWith(plan, changed)
-    // A removal that has already begun may finish even after the limit on voter changes is reached.
+    // Refuse to change the voters once VOTER_CHANGES_MAX is reached, except to finish a removal that has begun.
     const isOverLimit = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
     if (changed === null || isOverLimit || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
       log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
@@ -163,7 +163,7 @@ function appendNext(step: Step): void {
   countSignatures(step)
 }
 
-/** Returns the node whose removal this change starts, or that this change removes from the voters. */
+/** Returns the node that `next` starts to remove or drops from the voters, or null if there is none. */
 function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
   if (next.act?.kind === 'remove' && next.act.attempt !== act?.attempt) return next.act.node
   return voters.find((id) => !next.voters.includes(id)) ?? null
@@ -176,7 +176,10 @@ function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
 const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolean =>
   certified.plan.voters.length === 1 && plan.voters.length === 2
 
-/** Withdraws an entry that the new second voter did not sign in time. The leader has not signed it either. */
+/**
+ * Withdraws the promotion of a second server if that server has not signed it in time. Withdrawing is safe, because the
+ * leader signs such an entry last.
+ */
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
   const { pending } = leadership
   if (pending?.withdrawAt == null || step.now < pending.withdrawAt) return
@@ -185,7 +188,7 @@ function withdrawUnsigned(step: Step, leadership: Leadership): void {
   log(step, 'info', 'voters.withdrawn', { index: pending.entry.index })
 }
 
-/** Detects entries with two voter changes, which no voter signs (docs/protocol.md, "When the voters change"). */
+/** Whether a log entry changes the set of voters more than once, which is unsafe (see docs/protocol.md). */
 function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readonly Cause[]): boolean {
   let { plan } = certified
   let changes = 0
@@ -269,7 +272,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // This entry makes the agent a voter, so the term check for voters now applies.
+  // This entry promotes this agent to a voter, so Raft's term check, which agents skip, must run now.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)
@@ -383,7 +386,7 @@ export function replicationDeadlines(state: NodeState): Deadline[] {
   if (state.blocked !== null) return []
   const { leadership } = state.replication
   if (leadership === null) return electionDeadlines(state)
-  // Check-quorum runs with each heartbeat.
+  // The leader's quorum check needs no timer of its own, because it runs with each heartbeat.
   return [
     { at: leadership.heartbeatAt, why: 'heartbeat' },
     { at: leadership.publishAt, why: 'leader record' },

@@ -32,7 +32,7 @@ export interface PendingEntry {
   readonly config: JointConfig
   readonly signatures: Map<NodeId, Uint8Array>
   retryAt: Millis
-  /** When to withdraw the entry if the new second voter has not signed it. Null for all other entries. */
+  /** If the entry promotes a second server, the deadline for that server's signature. Otherwise null. */
   readonly withdrawAt: Millis | null
 }
 
@@ -41,7 +41,9 @@ export interface Leadership {
   readonly votes: readonly PlanSignature[]
   queue: Cause['what'][]
   pending: PendingEntry | null
-  /** The index of the last withdrawn entry. It is never reused, because the second voter may have signed it. */
+  /**
+   * The index of the last entry that the leader withdrew. It is never reused, because a peer may have signed the entry.
+   */
   withdrawnIndex: number
   /** The signed history of voter changes, which proves who was entitled to elect this leader. */
   readonly chain: readonly VoterChange[]
@@ -49,7 +51,7 @@ export interface Leadership {
   publishAt: Millis
   /** The earliest time at which a large cluster admits the next batch of nodes. */
   admitAt: Millis
-  /** The cluster has no entry yet, and this leader has still to choose its format level (level.ts). */
+  /** True in a new cluster until the leader has chosen the data format level for the first log entry (level.ts). */
   isFirst: boolean
 }
 
@@ -162,7 +164,7 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()
-  // Initially, the quorum checks for removals and reboots count only the nodes that voted as alive (rule 6).
+  // Count the nodes that voted for this leader as alive, for the quorum checks before removals and reboots (rule 6).
   for (const id of replication.votes.keys()) replication.acked.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
@@ -180,7 +182,7 @@ export function enterTerm(step: Step, entered: Term): void {
   if (replication.leadership !== null) stepDown(step, 'a higher term')
   // An agent keeps following the current leader, even if that leader's term is lower than its own.
   if (replication.role === 'idle') return
-  // A voter that has just started may already follow this term's leader.
+  // Keep the known leader if it belongs to the new term, which can happen just after this server has started.
   const { leader, leaderTerm, electionAt } = replication
   becomeFollower(step, { leader: leaderTerm < entered ? null : leader, leaderTerm }, electionAt)
 }

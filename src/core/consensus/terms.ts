@@ -21,10 +21,7 @@ import { votersOf } from './voters.ts'
 
 type TermMessage = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
 
-/**
- * Whether a message states the sender's own term. A term that the sender only relays is ignored, and a plan's term is
- * proven by its signatures.
- */
+/** Whether a message carries the sender's own Raft term, as opposed to a term that the sender only relays. */
 const claimsTerm = (message: Message): message is TermMessage => {
   switch (message.kind) {
     case 'poll':
@@ -89,17 +86,16 @@ function mayClaim(step: Step, from: NodeId, message: TermMessage): boolean {
   switch (message.kind) {
     case 'poll':
       if (!isVoter) refuse(step, from, 'poll', 'not a voter')
-      // Agents vote, too (Raft §4.1). Example: leader *l* adds *c* as the fourth voter beside *a*, *b* and
-      // itself. *a* signs that, and *l* dies. *a* now needs three of four votes, so *c* must vote, although
-      // its own plan does not make it a voter yet.
+      // Even an agent answers a vote request (Raft §4.1). The candidate may hold an uncommitted entry that promotes
+      // this agent to a voter, and may then need its vote for a majority.
       return isVoter && state.blocked === null && !isRecalling(state)
     case 'poll.answer': {
-      // Accept replies from a voter that is still being added, because it may reject that entry with a higher term.
+      // Also accept replies from a node that is still being promoted to voter, because they may carry a higher term.
       const pending = state.replication.leadership?.pending
       return isVoter || (pending != null && everyVoter(pending.config).includes(from))
     }
     default:
-      // The sender may be a voter in a newer plan that this node has not received yet.
+      // Fetch any newer cluster state first, because it may show that the sender has become a voter.
       if (message.kind !== 'offer') pullNewer(step, from, message.planIndex)
       if (state.blocked !== null) return false
       if (!isVoter) refuse(step, from, 'lead', 'not a voter')

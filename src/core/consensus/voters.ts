@@ -17,7 +17,7 @@ import {
 import type { NodeState } from '../state.ts'
 
 export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
-/** Returns the ID of the current cluster generation, or null if the node has no genesis yet. */
+/** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
 export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, era: Digest): boolean =>
   root?.id === era || durable.eras.some(({ start }) => start.base.plan.era === era)
@@ -32,8 +32,8 @@ export const isLeader = (state: NodeState): boolean => state.replication.leaders
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
 
 /**
- * Whether the core may instruct the host. This is true even on a removed node or a node with a stale disk, because the
- * core must stop that node's services.
+ * Whether this node may reconfigure its local services. A node that is blocked from the cluster may not, unless it was
+ * removed or its disk is outdated, because its services must then be stopped.
  */
 export const mayGiveHostOrders = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
@@ -66,8 +66,7 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
   const { certified, voting } = state.durable
-  // An accepted entry is always newer than the certified plan, because a certified plan clears any entry that it
-  // supersedes.
+  // Prefer the uncommitted entry. It is always the newer one, because a commit clears any entry that it supersedes.
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 

@@ -51,7 +51,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   // While etcd elects a leader, none of its members is healthy.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
   if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
-  // Do not list the local member as down if it has reported that it is a voter.
+  // Leave this machine out of the list if its own etcd member responds, because it is then only missing a quorum.
   const others = down.filter((id) => id !== state.id || !state.distribution.voter)
   const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'
@@ -67,7 +67,9 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
 
 type DatastoreHealth = Pick<DistributionFacts, 'healthy' | 'members'>
 
-/** Returns the datastore's health. Non-members use the leader's view, because a joining server's own view lags. */
+/**
+ * Returns the datastore's health, as seen by the local etcd member if one has joined and runs, or else by the leader.
+ */
 function datastoreHealth(
   { id, distribution, heartbeats, replication }: NodeState,
   plan: Plan,

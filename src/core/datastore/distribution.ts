@@ -1,6 +1,6 @@
 /**
  * Derives the desired state of this node's k3s, k0s or etcd from the plan. Four properties ensure that there is only
- * one datastore (rule 4). Each initialisation attempt (epoch) needs permits from a majority. Only one epoch is ever
+ * one datastore (rule 4). Each initialisation attempt (epoch) needs approval from a majority. Only one epoch is ever
  * recorded as complete. Servers join only that epoch's datastore, and they join one at a time.
  */
 
@@ -38,7 +38,10 @@ import type { NodeFacts } from '../protocol.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
-/** Returns the desired distribution state, or null during the stale-disk check. Call `mayGiveHostOrders` first. */
+/**
+ * Returns the desired state of k3s, k0s or etcd, or null while a starting server is still checking that its disk is up
+ * to date. The caller must check `mayGiveHostOrders` first.
+ */
 export function distributionOrder(step: Step): DistributionOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -77,7 +80,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const isBefore = settingsUnderWay(plan)?.rotates === true && revision.revision !== target.revision
   const [secret, otherSecret] = activeSecretFirst(secrets, isBefore)
   const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), isBefore)
-  // While the datastore is rebuilt, agents keep running.
+  // During a datastore rebuild, use the previous cluster ID so that agents keep running.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
@@ -112,16 +115,16 @@ export function distributionOrder(step: Step): DistributionOrder | null {
 }
 
 /**
- * The name that this agent waits for before it first starts Kubernetes. Otherwise it would register a Node
- * and receive pods under a temporary name. An agent that has already started keeps running. The holder of the
- * disruption lock does not wait, because no machine is renamed until the lock is released.
+ * Returns the name that this agent is about to get, if its first start of Kubernetes must wait for the rename. Starting
+ * earlier would register a Node under a temporary name. The holder of the disruption lock does not wait, because no
+ * machine is renamed until the lock is released.
  */
 export function awaitedName(state: NodeState, plan: Plan): string | null {
   const isFirstStart = isKubernetes(plan.settings.distribution) && state.distribution.revision === null
   return isFirstStart && plan.act?.node !== state.id ? pendingName(plan, state.id) : null
 }
 
-/** Returns the active secret, then the alternate. The old secret stays active until a rotation reaches the node. */
+/** Returns the secret to use, then the fallback. The old secret comes first until a rotation reaches this node. */
 function activeSecretFirst(
   secrets: { readonly current: Uint8Array | null; readonly former: Uint8Array | null } | null,
   isBefore: boolean,
@@ -140,10 +143,13 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
   return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)
 }
 
-/** Returns the settings and peers with which to join the datastore. Null if already joined or unrestricted. */
+/**
+ * Returns the k3s settings and servers through which this server can join during a settings rollout. Returns null if it
+ * has already joined, or if every server accepts the newest settings.
+ */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // A datastore member that restarts with the newest settings briefly does not report itself as a voter.
+  // Data on disk with the newest settings also counts as joined, because `voter` is briefly false during a restart.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }
@@ -217,7 +223,7 @@ export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
   const { version, revision, prepared, ready, problems } = state.distribution
-  // etcd's space alarm is unrelated to the new settings, and must not halt the rollout that raises the quota.
+  // Ignore etcd's NOSPACE alarm. New settings did not cause it, and it must not halt a rollout that raises the quota.
   const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
   const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)
   return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }

@@ -1,4 +1,4 @@
-/** Adapts etcd's heartbeat interval to the latency between servers. A running etcd follows only lasting changes. */
+/** Adapts etcd's heartbeat interval to the latency between servers. Once etcd runs, brief spikes are ignored. */
 
 import { log, type Step } from '../base/step.ts'
 import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
@@ -32,7 +32,10 @@ export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
 const changeDelayMs = ({ datastore }: Plan, isSlower: boolean): number =>
   datastore.clusterId === null ? 0 : isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
 
-/** Returns the etcd heartbeat interval to use. Null if it would not rise and some server has not reported. */
+/**
+ * Returns the etcd heartbeat interval that suits the measured latencies. While a server's measurements are missing, the
+ * result is either a longer interval or null.
+ */
 function desiredHeartbeatMs(step: Step, plan: Plan, current: number): number | null {
   const { state, now } = step
   const distances = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))

@@ -25,7 +25,7 @@ interface Lease {
   /** Since when the lease has been held without interruption. */
   readonly since: Millis
   renewedAt: Millis
-  /** The time and plan index at which each manifest was first seen during this lease. */
+  /** When this server first saw each manifest during the current lease, and at which index of the cluster state. */
   seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
   /** The plan's manifest list from which `seen` was last computed. */
   planned: readonly Manifest[] | undefined
@@ -33,7 +33,7 @@ interface Lease {
 
 export interface ManifestState {
   lease: Lease | null
-  /** The inputs of the last manifest update sent to the host, kept to detect changes. */
+  /** The inputs of the last manifest update sent to the host layer, kept to detect changes. */
   ordered: readonly unknown[]
   orderedUntil: Millis
 }
@@ -44,7 +44,7 @@ export const startManifests = (now: Millis): ManifestState => ({
   orderedUntil: now,
 })
 
-/** The minimum interval between lease renewals sent to the host. A leader renews its lease on every event. */
+/** Lease renewals reach the host layer at most this often, because the leader's own lease is renewed on every event. */
 const RENEWAL_MIN_MS = 1_000
 
 export function tickManifests(step: Step): void {
@@ -55,7 +55,8 @@ export function tickManifests(step: Step): void {
   if (!isKubernetes(kind)) return
   const { manifests: own } = state
   own.lease = renewed(step, certified)
-  // Require heartbeats over a period of time, because a stalled connection can deliver outdated ones in a burst.
+  // Use the lease only once heartbeats have renewed it for a while, because a stalled connection can deliver a burst of
+  // outdated heartbeats.
   const lease =
     own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
   const due = lease === null ? [] : dueNames(step, lease)
@@ -96,7 +97,7 @@ function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
   return lease
 }
 
-/** Whether this server may apply manifests. None may during a restore, when the datastore has no members. */
+/** Whether this server may apply manifests. It must be a datastore member, so no server may during a restore. */
 const mayApply = (state: NodeState, plan: Plan): boolean =>
   plan.datastore.members.includes(state.id) &&
   !isDistributionHeldBack(state, plan) &&
@@ -104,7 +105,10 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
   !isRecalling(state) &&
   !isOldCopy(state)
 
-/** Returns when a leader last confirmed that this plan is current. A new leader must commit an entry first. */
+/**
+ * Returns when the leader last confirmed that this node's cluster state is current, or null. A new leader's
+ * confirmation counts only after it has committed an entry in its own term.
+ */
 function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
   const { lastLead } = state.heartbeats

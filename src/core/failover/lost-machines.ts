@@ -40,14 +40,16 @@ interface Suspect {
 }
 
 export interface FailoverState {
-  /** The previous leader. It is the only node whose downtime a new leader knows from before the election. */
+  /**
+   * The previous leader. Its downtime counts from before the election, because this node was getting its heartbeats.
+   */
   formerLeader: NodeId | null
   /** When the mesh's path to a peer stopped being direct. */
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
   lookAt: Millis
   askedAt: Millis | null
-  /** The failed machines that were last reported to the host. */
+  /** The failed machines that were last reported to the host layer. */
   lost: readonly NodeId[]
 }
 
@@ -129,7 +131,8 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
   const dueAt = since + Math.max(waitMs(state), silentAfterMs(state, id))
   if (now < dueAt) return dueAt
-  // Wait longer if the mesh path is relayed. It runs through the daemon, so a muster restart also interrupts it.
+  // Wait longer if the machine's VPN traffic is relayed. Relayed traffic passes through the muster daemon, so a mere
+  // restart of the daemon makes the machine look dead.
   const wasDirect =
     state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
     (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= heard
@@ -177,7 +180,10 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   })
 }
 
-/** Sends the failed machines to the host. The list expires unless renewed, so a hung core leaves none marked. */
+/**
+ * Tells the host layer which machines to mark as failed. The list expires unless it is renewed, so that an outdated
+ * list is not applied if the core hangs.
+ */
 function order(step: Step, lost: readonly Member[]): void {
   const { state, now } = step
   const own = state.failover

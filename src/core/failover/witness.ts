@@ -8,7 +8,7 @@ import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { handleProbeAnswer, isHeardSince, ping } from './lost-machines.ts'
 
-/** The kubelet probe that the host is currently running. */
+/** The kubelet probe that the host layer is currently running. */
 export interface Probing {
   readonly at: Millis
   readonly leader: NodeId
@@ -21,7 +21,7 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   if (plan === null || memberOf(plan, from) === undefined) return
   const { run, asked, nodes } = request
   const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
-  // A voter whose own mesh is down abstains, because all of its probes would fail.
+  // A server whose own VPN is down reports no result, because all of its probes would fail.
   if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
     send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
     return
@@ -40,7 +40,7 @@ export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'p
   const { probing } = state
   if (probing?.at !== at) return
   state.probing = null
-  // Discard a late result, because this machine was frozen and replies may still be queued.
+  // Discard a late probe result, because it means that this machine was frozen and may have unread replies.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
   const { run, asked } = probing.request
   const unreachable = silent.filter((id) => !isHeardSince(state, id, at))

@@ -91,7 +91,10 @@ export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
 
 // --- entering the next generation ------------------------------------------------------------------------
 
-/** Confirms a new cluster generation and leaves the current one. This is persisted before any peer is told. */
+/**
+ * Records the operator's confirmation of `muster recover`, and stops voting in the old cluster generation. The
+ * confirmation is written to disk before any peer is told.
+ */
 export function giveConsent(step: Step, era: ClusterGeneration): void {
   saveConsent(step, era)
   const { state } = step
@@ -116,7 +119,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
   const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
-  // Discard a secret from a token rotation that the new plan lacks, because its rotation number will be reused.
+  // Discard the stored secret if the recovered cluster never learned of the token rotation that created it, because the
+  // next rotation will reuse the same number for a different secret.
   const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
   persist(step, {
     eras: [...durable.eras, era],
@@ -128,7 +132,7 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))
-  // A removal that the surviving servers did not know about is undone. The operator accepted that risk.
+  // Also unblock a removed node, because `muster recover` undoes a removal that the surviving servers never saw.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
     state.blocked = null
   blockIfRemoved(step)
@@ -138,7 +142,7 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     index: begun.first.index,
     voters: begun.first.plan.voters.length,
   })
-  // Check again for a stale disk, because this node may already have signed something in the new generation.
+  // Check again that this disk is not an old copy, which could lack what this node has signed in the new generation.
   beginRecall(step)
   beginReplication(step, begun.first.plan.voters[0] === state.id)
   renewRecord(step)

@@ -1,4 +1,6 @@
-/** Reports cluster generations that conflict, await confirmation or have reached the limit of voter changes. */
+/**
+ * Reports problems that involve `muster recover`: a split cluster, an unconfirmed recovery, or too many server changes.
+ */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { GENERATION_BEHIND_MS } from '../base/timing.ts'

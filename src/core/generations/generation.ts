@@ -40,7 +40,7 @@ import {
 } from '../plan/plan.ts'
 import { isMajority } from '../plan/quorum.ts'
 
-/** The limit on recoveries. A returning machine must verify every generation, and each contains a whole plan. */
+/** The maximum number of recoveries (`muster recover`), because a returning machine must verify each of them. */
 export const GENERATIONS_MAX = 16
 
 export const generationStartSchema = z.strictObject({
@@ -49,7 +49,7 @@ export const generationStartSchema = z.strictObject({
   survivors: z.array(nodeIdSchema).min(1).max(7),
   /** The servers that can rebuild the datastore, best first. Empty if no rebuild is needed. */
   sources: z.array(nodeIdSchema).max(7),
-  /** The number of the next mesh address, which is above all that any survivor knows to be in use. */
+  /** The counter for the next VPN address. It is above every address that a surviving server knows to be in use. */
   nextAddress: countSchema,
   by: z.strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() }),
   /** When the generation was proposed, as Unix time in milliseconds. */
@@ -81,8 +81,8 @@ export function keepsDatastore({ settings, datastore }: Plan, survivors: readonl
 }
 
 /**
- * Whether the server may have a complete copy of the datastore, which an etcd learner does not. The initialising server
- * has all data or none, because no server joins before the initialisation is confirmed.
+ * Whether the server may have a complete copy of the datastore. That includes a server that is still creating the
+ * datastore, because no other server can have joined and written data yet.
  */
 export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
   datastore.members.includes(id) ||
@@ -92,7 +92,7 @@ export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
 /** Whether a node can be a voter in the next cluster generation. Revoked and departing servers cannot. */
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
-/** Computes a generation's ID and first plan. Returns null if `start` is inconsistent with its base plan. */
+/** Computes a new cluster generation's ID and first state. Returns null if `start` contradicts the previous state. */
 export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = firstPlanOf(start)
   if (plan === null) return null
@@ -145,7 +145,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: Generati
   }
 }
 
-/** Releases the disruption lock in a recovery, unless a survivor holds it to initialise a still empty datastore. */
+/** Releases the disruption lock for `muster recover`, unless a surviving server holds it to create the datastore. */
 function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
   const { act } = plan
   if (act?.kind === 'initialise' && remains === null && survivors.includes(act.node)) return plan
@@ -191,7 +191,9 @@ function datastoreOf(
   }
 }
 
-/** How a cluster generation is authorised. `proposed` means that only some survivors have confirmed it. */
+/**
+ * How a recovery is authorised: by an operator's key, by all surviving servers, or so far only by some (`proposed`).
+ */
 export type GenerationProof = 'operator' | 'confirmed' | 'proposed'
 
 export function proofOf(

@@ -18,12 +18,14 @@ export interface NextGeneration {
 }
 
 export interface GenerationsState {
-  /** Known successor generations that this node will not enter without an operator. */
+  /**
+   * The recoveries (new cluster generations) that peers have announced, and that an operator must confirm on this node.
+   */
   readonly next: Map<Digest, NextGeneration>
   /** The peers in other cluster generations, with the times when each was first and last seen there. */
   readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
   readonly talkAt: Map<NodeId, Millis>
-  /** When to resend this server's confirmation to the other surviving servers. */
+  /** When to tell the other surviving servers again that `muster recover` was confirmed on this server. */
   tellAt: Millis
 }
 

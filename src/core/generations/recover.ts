@@ -53,7 +53,7 @@ interface SurveyRequest {
 interface Draft {
   readonly era: ClusterGeneration
   readonly root: GenerationRoot
-  /** Whether this recovery replaces a lost voter quorum. If so, it becomes invalid once a leader is elected. */
+  /** Whether the reason for this recovery is that no leader can be elected. If so, a successful election cancels it. */
   readonly isForPlan: boolean
 }
 
@@ -68,7 +68,7 @@ export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), 
 /** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
 const DRAFTS_MAX = 8
 
-// --- the survey ------------------------------------------------------------------------------------------
+// --- querying the remaining servers ----------------------------------------------------------------------
 
 export function takeSurvey(
   step: Step,
@@ -156,7 +156,7 @@ function surveyOf(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
     return { era: null, nodes: [], proposal: null, refused }
   }
   const { plan } = certified
-  // Anyone with the token can answer. Only members count.
+  // Ignore replies from non-members, because anyone with the token can reply.
   const heard = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
   const replies = new Map([...heard, [state.id, ownAnswer(state, certified)] as const])
   const found = from === null ? existingProposal(state) : null
@@ -259,7 +259,7 @@ function propose(
     survivors,
     // If an operator aborts the first server's rebuild, the next server in the list tries.
     sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
-    // Only servers can know of assigned addresses that this plan lacks. Reports from agents could be forged.
+    // Skip every VPN address that any server has seen assigned. Agents are not consulted, because they are not trusted.
     nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
     by,
     at: wallNow(step),
@@ -325,8 +325,8 @@ function recoverError(
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
       hint: 'start a new cluster: `muster reset` on all machines',
     }
-  // Refuse if another server reports a newer plan, because it would not enter a generation based on an older one. The
-  // report comes without a certificate, so only servers are trusted.
+  // Refuse if another server has a newer cluster state, because that server would reject a recovery from an older
+  // state. The claim comes without proof, so it is believed only from servers.
   const ahead = [...replies].find(
     ([id, reply]) => maySurvive(plan, id) && isAfter(reply.plan, { term, index }),
   )
@@ -347,7 +347,7 @@ function recoverError(
       hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
     }
   }
-  // A server that is still running its startup check for a stale disk will be able to vote shortly.
+  // `recalling` counts as able to vote, because it is only the short startup check that a server's disk is up to date.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null

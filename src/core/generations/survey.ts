@@ -22,15 +22,18 @@ export type SurveyNode = Inferred<typeof nodeSchema>
 
 const proposalSchema = z.object({
   id: digestSchema,
-  /** `new`: proposed by this node. `confirm`: proposed by another server. `follow`: already started elsewhere. */
+  /**
+   * Where the recovery comes from. `new`: this node proposes it. `confirm`: another server has proposed it. `follow`:
+   * it has already taken effect on other servers.
+   */
   kind: z.enum(['new', 'confirm', 'follow']),
   survivors: z.array(z.string()),
   dropped: z.array(z.string()),
   /** The server from whose data the datastore is rebuilt, or null if no rebuild is needed. */
   source: z.string().nullable(),
-  /** The position of the last plan before the new cluster generation. */
+  /** The Raft term and index of the cluster state from which the recovery starts. */
   plan: positionSchema,
-  /** The servers that must still confirm, including this one. An operator key's signature replaces them all. */
+  /** The servers, including this one, on which the recovery must still be confirmed unless an operator key signs it. */
   waitsFor: z.array(z.string()),
   consequences: z.array(z.string()),
 })

@@ -16,11 +16,11 @@ export interface CloneState {
   provenAt: Millis | null
   /** Other nodes that appear to be running on two machines. */
   readonly others: Map<NodeId, OlderSession>
-  /** The addresses of an earlier session with this node's key, and when this process learned of them. */
+  /** The addresses that an earlier daemon process with this node's key advertised, and when they were received. */
   earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
 }
 
-/** A peer's older daemon session that still sends records after a newer session has started. */
+/** A peer's daemon process that still gossips although a newer process with the same node key has started. */
 interface OlderSession {
   readonly session: string
   readonly seq: number
@@ -30,13 +30,13 @@ interface OlderSession {
 
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 
-/** How many records from an older session prove a clone. A single record may just have been delayed. */
+/** How many gossip updates from a superseded daemon process prove a clone. A single one may just have been delayed. */
 const PROOF_RECORDS = 2
 const OTHERS_MAX = 64
 
 /**
- * Whether a starting server is still waiting while the host dials its previous addresses. A cloned server must detect
- * the original before it starts a second copy of the same datastore member.
+ * Whether a starting server is still waiting while the host layer dials its previous addresses. A cloned server must
+ * detect the original before it starts a second copy of the same datastore member.
  */
 export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: Millis): boolean {
   if (earlier === null || now >= searchEndsAt(earlier)) return false
@@ -71,11 +71,11 @@ export const cloneBlock = ({ id, clones: { provenAt } }: NodeState, now: Millis)
     ? clonedBlock(`another machine runs with this node’s identity (${id})`)
     : null
 
-/** Whether the clone has disappeared (reset or powered off). The node then checks what it signed, and resumes. */
+/** Whether this node's clone has been gone (reset or powered off) for long enough that this node may resume. */
 export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolean =>
   blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_MS
 
-/** Counts records from a peer's older session. They indicate that the original still runs next to a copy. */
+/** Counts gossip updates from a peer's superseded daemon process. Repeated updates mean that the peer was cloned. */
 export function watchOtherRun(step: Step, { record }: SignedRecord, newer: SignedRecord): void {
   const { state, now } = step
   const { others } = state.clones
@@ -87,7 +87,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   setBounded(others, record.id, rival, OTHERS_MAX)
   if (times < PROOF_RECORDS) return
   if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
-  // Send the clone's record to the connected machine, so that it learns the clone's addresses.
+  // Send the clone's gossip record to the other machine with the same ID, which thereby learns the clone's addresses.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
 

@@ -1,4 +1,4 @@
-/** Spreads records by push-pull anti-entropy. Nodes first compare one hash over all versions. */
+/** Spreads each node's self-description (record) by push-pull gossip. Peers first compare one hash of all records. */
 
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
@@ -43,18 +43,21 @@ import {
 } from './record-store.ts'
 
 export interface GossipState extends RecordStore {
-  /** The sequence number of this node's own record. */
+  /** The sequence number of this node's own gossip record. */
   seq: number
   renewAt: Millis
   roundAt: Millis
   askedAt: Millis
-  /** Counts record updates, so that callers can detect changes cheaply. */
+  /** Counts gossip record updates, so that callers can detect changes cheaply. */
   changes: number
   /** Counts restarts and WireGuard endpoint changes of members. */
   moves: number
-  /** Another session with this node's key whose sequence number once overtook ours. A repeat indicates a clone. */
+  /**
+   * The ID of another daemon process that has gossiped with this node's key and overtaken its sequence number. If the
+   * same process does so again, it is still running, and so is a clone.
+   */
   outbid: string | null
-  /** When a new node was last discovered. Bootstrap measures its settle time from this point. */
+  /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
   newcomerAt: Millis
   /** Recently restarted nodes, with the time when this node learned of each restart. */
   readonly ranAnew: Map<NodeId, Millis>
@@ -81,7 +84,10 @@ export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =
 export const freshRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(freshUnordered(state, now), (record) => record.id)
 
-/** Returns the records that are fresh or belong to connected peers. Members renew only every few minutes. */
+/**
+ * Returns the gossip records of the nodes that are present: those that renewed their record recently, and those that
+ * are connected. A connection also counts because cluster members renew their records only every few minutes.
+ */
 export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
     .filter((known) => isFresh(state, known, now) || state.links.has(known.signed.record.id))
@@ -125,7 +131,10 @@ export function renewRecord(step: Step): void {
   sendAll(step, somePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
 }
 
-/** Returns the record renewal interval. It is short while any node is in discovery and must see who is alive. */
+/**
+ * Returns how often this node renews its gossip record. The interval is short while any node is looking for a cluster,
+ * because such a node relies on renewals to tell which peers are alive.
+ */
 function renewalPeriod(step: Step): number {
   const { state, now } = step
   if (state.genesisId === null) return RECORD_RENEW_MS
@@ -157,12 +166,14 @@ export function handleConnected(step: Step, peer: NodeId): void {
   const { gossip, id, recall } = step.state
   const own = gossip.records.get(id)
   if (own !== undefined) {
-    // A starting voter first requests its own previous record for clone detection, since the new one replaces it.
+    // A starting server fetches its previous gossip record before replacing it, to look for a clone at the old
+    // addresses.
     if (recall.until !== null)
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
     send(step, peer, { kind: 'records', records: [own.signed] })
   }
-  // In larger networks the stores nearly always differ, so only the node with the lower ID starts the comparison.
+  // In a larger network, two peers nearly always have different gossip records. Only the peer with the lower ID starts
+  // the comparison, so that the work is not done twice.
   if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
 }
 
@@ -177,7 +188,7 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
   }
 }
 
-/** Requests missing records. Larger networks ask one peer at a time, because all have the same records. */
+/** Requests missing gossip records. Larger networks ask one peer at a time, because all peers would send the same. */
 function askForRecords(step: Step, peer: NodeId, parts: number[] | null, pull: boolean): void {
   const { gossip } = step.state
   if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.askedAt < RECORDS_ASK_MS) return
@@ -190,7 +201,10 @@ function differs(state: NodeState, message: MessageOf<'digest'>): boolean {
   return message.genesis !== state.genesisId || (message.plan?.index ?? -1) < index
 }
 
-/** Requests the records of the buckets whose hashes differ. A small store without buckets is compared in full. */
+/**
+ * Compares a peer's per-bucket hashes of gossip records with the local ones, and requests the buckets that differ. A
+ * node with too few records to use buckets compares all records.
+ */
 export function handleSummary(step: Step, from: NodeId, message: MessageOf<'summary'>): void {
   const { state } = step
   const own = state.gossip.parts
@@ -242,7 +256,7 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
     if (!storeRecord(step, signed)) continue
     fresh.push(record)
   }
-  // A full message is only part of what the peer has: ask for the rest soon.
+  // A full batch means that the peer probably has more gossip records, so start the next gossip round soon.
   if (message.records.length === RECORDS_PER_MESSAGE && fresh.length > 0) {
     gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_BOOTSTRAP_MS))
   }
@@ -250,8 +264,8 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
 }
 
 /**
- * Handles a record with this node's ID from another session. A leftover from before a restart is superseded with a
- * higher sequence number. If the same session overtakes this node again, it is a clone.
+ * Handles a gossip record that another daemon process signed with this node's key. It is normally left over from before
+ * a restart, and is replaced. If that process overtakes this node's sequence number twice, it is a clone.
  */
 function handleOwnRecord(step: Step, record: NodeRecord): void {
   const { state } = step
@@ -284,7 +298,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
     }
   }
-  // Renew this node's record promptly for a machine in discovery, which might otherwise form a second cluster.
+  // When a machine without a cluster appears, advertise this cluster promptly so that it does not form a second one.
   const isBack = before === undefined || !isFresh(step.state, before, step.now)
   if (isBack && step.state.genesisId !== null && signed.record.genesis === null) {
     const share = workShare(step.state, SHARED_WORK_FROM)
@@ -307,11 +321,13 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   return true
 }
 
-/** Gossips with a restarted peer. If the restart was really a clone, the original then sees the clone's record. */
+/**
+ * Gossips with a peer that seems to have restarted. If a clone of the peer started instead, the peer thereby finds out.
+ */
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step
   const { gossip, links } = state
-  // Only a random sample of the restarted node's peers needs to do this.
+  // To limit traffic, only a random sample of the restarted node's peers checks it for a clone.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
   const isAsked = step.now - (gossip.ranAnew.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.ranAnew, id, step.now, RESTARTS_ASKED_MAX)
@@ -319,13 +335,13 @@ function checkForClone(step: Step, id: NodeId): void {
   if (!isAsked) sendDigest(step, id, true)
 }
 
-/** Whether this node's record is recent enough that a returning machine does not need a new one. */
+/** Whether this node renewed its gossip record so recently that a newly seen machine needs no further renewal. */
 function isRenewedLately({ state, now }: Step): boolean {
   const own = state.gossip.records.get(state.id)
   return own !== undefined && now - own.advancedAt < RECORD_RENEW_MS
 }
 
-/** Evicts the oldest record of a non-member. Returns false if there is none. */
+/** Evicts the oldest gossip record of a non-member. Returns false if there is none. */
 function evictNonMember(step: Step): boolean {
   const { gossip, durable, id: self } = step.state
   const admitted = new Set(durable.certified?.plan.members.map((member) => member.id))

@@ -10,11 +10,11 @@ export interface KnownRecord {
   readonly signed: SignedRecord
   /** When this node first saw this sequence number, by its own clock. */
   readonly advancedAt: Millis
-  /** The hash that orders bootstrap candidates. It is cached, because bootstrap compares ranks on every event. */
+  /** The hash that determines the order in which nodes propose a new cluster. It is cached for speed. */
   readonly rank: string
 }
 
-/** A group of records whose rank hashes share a prefix. All nodes assign a record to the same bucket. */
+/** A hash bucket of gossip records. All nodes assign a record to the same bucket, so they can compare buckets. */
 interface RecordBucket {
   readonly seqs: Map<NodeId, number>
   /** Cached hash; null after a change. */

@@ -1,7 +1,7 @@
 /**
- * Decides which releases can work together: this one, the previous and the next, if they support the cluster's format
- * level. Other releases may interpret votes, permits and plan changes differently. They can only discover the cluster,
- * which stops them from forming a second one.
+ * Decides which muster releases can work together: this one, the previous and the next, if they support the cluster's
+ * format level. Any other release may interpret consensus messages differently, so it is only allowed to discover the
+ * cluster, which stops it from forming a second cluster.
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -18,7 +18,7 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'records',
   'genesis.pull',
   'genesis.share',
-  // Without an answer, `muster recover` on the peer would treat this machine as lost.
+  // Answer the query of `muster recover` from any release, or the peer would treat this machine as lost.
   'survey',
 ])
 
@@ -29,7 +29,7 @@ const isCompatible = (release: number): boolean => release >= OLDEST && release 
 
 const clusterLevel = ({ durable }: NodeState): number => levelOf(durable.certified?.plan)
 
-/** Returns the highest format level that a peer supports. Assumes the cluster's level until its record arrives. */
+/** Returns the highest format level that a peer supports, or the cluster's level if the peer has not advertised one. */
 export const levelOfPeer = (state: NodeState, id: NodeId): number =>
   recordOf(state, id)?.rules ?? clusterLevel(state)
 

@@ -1,6 +1,6 @@
 /**
  * Warns when a command that should reboot its machine has succeeded, but the machine is still up. Only that machine can
- * detect this, so it shares the problem (status/shared-problems.ts). The problem is informational.
+ * detect this, so it sends the warning to its peers (status/shared-problems.ts).
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'

@@ -1,7 +1,7 @@
 /**
  * Controls a guarded command (`muster run`) on the node that holds the disruption lock. The command starts once a
- * majority's permit is persisted, and ends when its process exits or the machine reboots. The lock is released when the
- * node is steadily healthy again, or if it is unused and unwanted. It never times out after the start (rule 6).
+ * majority of servers has approved, and ends when its process exits or the machine reboots. The lock is released when
+ * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6).
  */
 
 import { millis } from '../base/ids.ts'
@@ -46,7 +46,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // The daemon crashed before it replied, and the process is still waiting (guarded-commands/gated-process.ts).
+  // Repeat the approval for the same process, which asks again if the daemon crashed before it replied.
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
     return
@@ -114,7 +114,7 @@ export function tickGuardedCommand(step: Step): void {
   }
   const { attempt } = act
   if (errand.wanted?.attempt !== attempt) errand.wellSince = null
-  // A lock for `muster run --all` never counts as abandoned, because the plan itself requests the command.
+  // The lock of a `muster run --all` step is never treated as abandoned, because no client has to keep polling for it.
   const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
@@ -132,7 +132,10 @@ export function tickGuardedCommand(step: Step): void {
   }
 }
 
-/** Whether to wait for failing serving checks. After their deadline the lock is released, as a repair may need it. */
+/**
+ * Whether to keep the disruption lock because the machine cannot run or expose pods yet. After a deadline the lock is
+ * released anyway, because a command that repairs the machine may need it.
+ */
 const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
 
@@ -150,7 +153,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     return begun
   }
   if (asking !== null && now < asking.until) return null
-  // Release the lock if no permits arrive, because others need it (decline.ts). The command then asks again.
+  // Release the disruption lock if the servers withhold their approval for too long, so that other operations can run.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
     answerPending(
@@ -229,7 +232,7 @@ export function noteGuardedCommandVerdict(
 const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
   verdict?.attempt === attempt ? verdict : null
 
-/** Stops reporting a reboot without the disruption lock once the history has recorded it. */
+/** Clears this node's note that it rebooted without the disruption lock, once the cluster history has recorded that. */
 function noteReboot(step: Step): void {
   const { state } = step
   const { boot } = state.durable
@@ -253,7 +256,7 @@ export function rememberBoot(step: Step): void {
   })
 }
 
-/** Tells the host to resume watching a running command's process after the daemon restarts. */
+/** Tells the host layer to resume watching a running command's process after the daemon restarts. */
 export function resumeGuardedCommand({ state, effects }: Step): void {
   const { errand } = state.durable
   if (errand?.began === true && !isOver(state, errand))

@@ -39,7 +39,10 @@ export function guardedCommandDecision(
   return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null
 }
 
-/** Whether to request permits. A pending trial boot must be cancelled first, because the command may reboot. */
+/**
+ * Whether to ask the servers to approve a waiting command. The request waits while a new OS image is selected for the
+ * next boot, because a command that reboots would boot that image.
+ */
 export const wantsGuardedCommandPermit = ({ errand, os }: NodeState, { attempt }: OwnLock): boolean =>
   errand.asking?.attempt === attempt && (os.facts?.armed ?? null) === null
 

@@ -1,4 +1,7 @@
-/** Queues guarded commands for the disruption lock, in the leader's memory only, because waiting commands retry. */
+/**
+ * Queues `muster run` commands that wait for the disruption lock. The queue is kept only in the leader's memory:
+ * waiting commands repeat their requests, so a new leader rebuilds it.
+ */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -70,7 +73,7 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
       )
 }
 
-/** Names the lock holder. Released versions of `muster run` search this text for "act N ". */
+/** Describes who holds the disruption lock. Keep "act N " in the text, because released clients parse it. */
 function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
   const suffix = isAlive(state, act.node, now) ? '' : ', and is unreachable'
   return `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})${suffix}`
@@ -84,8 +87,8 @@ function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCo
 }
 
 /**
- * Describes the queued command that can take the lock once the agents in a rollout step are back. The leader then
- * starts no further steps, because a rollout would otherwise starve the command.
+ * Describes the first queued command if nothing but agents that are being updated keeps it from the disruption lock.
+ * The leader then updates no further agents, so that a rollout cannot starve the command.
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step

@@ -1,4 +1,4 @@
-/** Defines the image archives of `muster app apply --image`. They are not settings, and change without a rollout. */
+/** Defines the container image archives that `muster app apply --image` uploads. Changing them needs no rollout. */
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import { manifestFileSchema, manifestNameSchema } from './settings.ts'
@@ -36,7 +36,9 @@ export const sourcesOfImages = <T extends Archive>(all: readonly T[], architectu
       .flatMap((archive) => archive.images.map((name) => [name, archive] as const)),
   )
 
-/** Returns the archives that are still the newest source of a used image, for at least one architecture. */
+/**
+ * Returns the archives to keep: those with the newest copy of an image in `used`, for at least one CPU architecture.
+ */
 export const archivesInUse = <T extends Archive>(all: readonly T[], used: ReadonlySet<string>): T[] =>
   all.filter((archive) =>
     archive.architectures.some((architecture) =>

@@ -3,15 +3,18 @@ import type { ClusterSettings, DistributionKind } from '../base/settings.ts'
 import type { KubernetesSettings } from './settings.ts'
 
 /**
- * The default heartbeat interval of plain etcd. A new single member waits one random election timeout before it becomes
- * leader: 0.3–2.8 s with this value, and 0.5–5.5 s with the 500 ms of k3s.
+ * The default heartbeat interval when muster runs etcd without Kubernetes. It is shorter than the 500 ms of k3s so that
+ * a new etcd elects its first leader sooner: after 0.3–2.8 s instead of 0.5–5.5 s.
  */
 export const ETCD_HEARTBEAT_MS = 250
 
 /** Each distribution's default heartbeat interval. k3s sets it in pkg/etcd/etcd.go, and k0s keeps etcd's default. */
 const DEFAULT_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
 
-/** There are few intervals, because a change restarts servers. The longest supports 1.5 s satellite round trips. */
+/**
+ * The etcd heartbeat intervals for slow links, up to satellite links with 1.5 s round trips. The steps are coarse,
+ * because each change restarts the servers.
+ */
 export const SLOWER_HEARTBEATS_MS: readonly number[] = [250, 500, 1_000]
 
 /** etcd elects a new leader after this many missed heartbeats. */

@@ -14,9 +14,9 @@ const SINCE = {
   'token-rotation': { kind: 'k3s', minors: { 25: 15, 26: 10, 27: 7, 28: 3 } },
   /** The `--etcd-arg` flag. */
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
-  /** `--embedded-registry`, with `"*"` among the mirrors. */
+  /** The `--embedded-registry` flag, with support for mirroring every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
-  /** `spec.network.nodeLocalLoadBalancing`, and arguments for etcd, which muster always writes. */
+  /** The k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing`, and extra arguments for etcd. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
   /** Arguments for kube-router. Without them it routes pods as if all machines were on one LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
@@ -27,7 +27,9 @@ const SINCE = {
 } as const satisfies Readonly<Record<string, Since>>
 export type ReleaseFeature = keyof typeof SINCE
 
-/** Names the releases that have the feature. Returns null if `version` has it, or is null or cannot be parsed. */
+/**
+ * If `version` lacks the feature, lists the releases that have it. Returns null otherwise, or for an unknown version.
+ */
 export function releasesWith(feature: ReleaseFeature, version: string | null): string | null {
   const { kind, minors }: Since = SINCE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
@@ -41,7 +43,9 @@ export function releasesWith(feature: ReleaseFeature, version: string | null): s
 }
 
 interface OwnEtcd {
-  /** The first release of each minor version with etcd 3.5.26 or later, whose member list etcd 3.6 reads safely. */
+  /**
+   * For each Kubernetes minor version, the first release with etcd 3.5.26 or later, which can be upgraded to etcd 3.6.
+   */
   readonly mended: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
   readonly newer: readonly [minor: number, patch: number]

@@ -36,7 +36,7 @@ const DATA = 'use muster.distribution.data_dir instead'
 const DATABASE = 'use muster.distribution.external_db instead, which is kept secret'
 const RULES = 'use muster.distribution.rules instead'
 
-/** Maps a name, without leading dashes, to the reason why it is reserved or to the setting to use instead. */
+/** Maps a reserved flag or variable name to the reason why users cannot set it, or to the setting to use instead. */
 type Reasons = Readonly<Record<string, string>>
 
 interface ReservedNames {
@@ -47,7 +47,7 @@ interface ReservedNames {
    */
   readonly flags: Reasons
   readonly variables: Reasons
-  /** Flags that are rejected only in muster's configuration, mostly because it has dedicated keys for them. */
+  /** Flags that users cannot pass through muster's configuration, mostly because a configuration key replaces them. */
   readonly keys: Reasons
 }
 

@@ -60,7 +60,7 @@ const ruleSchema = z.strictObject({
 })
 export type K3sRule = z.infer<typeof ruleSchema>
 
-/** Limits the JSON size of the settings. Every plan carries them in full, plus earlier revisions in a rollout. */
+/** Limits the JSON size of the settings, because every update of the cluster state carries one or more full copies. */
 const SETTINGS_CHARACTERS_MAX = 16_384
 
 export const kubernetesSettingsSchema = z
@@ -79,7 +79,7 @@ export const kubernetesSettingsSchema = z
       .max(3),
     /** Container images, for sites without a registry. */
     images: z.array(fileSchema).max(16),
-    /** The field is omitted if there are no manifests, for compatibility with stored plans. */
+    /** The manifests to apply. An empty list is omitted, for compatibility with older releases. */
     manifests: z.array(fileSchema).min(1).max(MANIFESTS_MAX).optional(),
     server: argumentsSchema,
     agent: argumentsSchema,
@@ -140,7 +140,7 @@ export function k3sDifferences(
 }
 
 function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
-  // A configuration without a version matches any version, because `muster k3s upgrade` sets it cluster-wide.
+  // Ignore the version if the local configuration names none, because `muster k3s upgrade` then manages it.
   const isOpen = here.version === null && here.artefacts.length === 0
   return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))

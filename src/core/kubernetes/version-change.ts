@@ -11,7 +11,7 @@ export interface Downgrade {
 }
 
 /**
- * Returns an error for a possible downgrade. Removing the version counts, because the result is unknown: after an
+ * Returns an error for a possible downgrade. Unsetting the version selects the preinstalled binary: after an
  * upgrade to 1.36.4, /usr/local/bin/k3s may still be the preinstalled 1.36.3.
  * @param running the versions that machines run, or may run
  */

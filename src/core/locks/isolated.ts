@@ -1,6 +1,6 @@
 /**
  * Detects that this server is isolated and counts towards no quorum, possibly because of a trial image. The server then
- * cannot get a permit and is not needed, so it rolls back without a permit (os-rollout-step.ts).
+ * cannot get approval (a permit) to reboot, and rolls back without one (os-rollout-step.ts).
  *
  * Reachability is not the test: a server that receives nothing may still be heard, and a server that reaches only one
  * peer may have the vote which that peer needs. Only replies to a leader count for a quorum, so the test is whether the
@@ -52,7 +52,9 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
   )
 }
 
-/** Adds an observation to a condition. Null means unknown, which interrupts the condition only after `breakMs`. */
+/**
+ * Tracks how long a condition has been true. A null observation means unknown, and resets the timer after `breakMs`.
+ */
 function lasting(
   before: LastingCondition | null,
   isTrue: boolean | null,
@@ -71,7 +73,7 @@ function isMemberLeaderless(state: NodeState, plan: Plan): boolean | null {
   return voter ? false : null
 }
 
-/** Whether the mesh reports a lost path to every other member. A path that is not reported may still exist. */
+/** Whether the VPN reports every other member as unreachable. A member missing from the report may be reachable. */
 function isWithoutPaths({ id, mesh }: NodeState, plan: Plan): boolean {
   const lost = new Set(mesh.peers.filter(({ path }) => path === 'none').map((peer) => peer.id))
   return plan.members.every((member) => member.id === id || lost.has(member.id))
@@ -86,7 +88,7 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // A member that does not answer may have found a leader since its last report.
+  // Also require a current observation, because an etcd member that stopped answering may have found a leader since.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -31,11 +31,14 @@ export function lockResultReport({ acts: { result } }: NodeState): Pick<
   }
 }
 
-/** Proposes a valid signed result that ends a lock or an agent's rollout step. Returns whether there was one. */
+/**
+ * Proposes to end the disruption lock or an agent's rollout step if its machine has sent a valid signed result. Returns
+ * whether it proposed anything.
+ */
 export function takeLockResult(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
-  // Ignore results that the voters would reject, so that they cannot keep the lock from timing out.
+  // Skip invalid results, because proposing them over and over would keep the disruption lock from timing out.
   const result = holders
     .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))

@@ -1,7 +1,7 @@
 /**
- * Requests and grants permits. Before a disruptive step, the holder of the disruption lock (`plan.act`) needs permits
- * from a majority of servers, valid for this attempt and this daemon process only. The holder asks just before the
- * step, so that a node with a stale plan, for example after a suspend, can do no harm.
+ * Requests and grants permits: signed approvals that the holder of the disruption lock needs from a majority of servers
+ * before it drains, restarts or reboots. A permit is valid for one lock and one daemon process. The holder asks just
+ * before it acts, so that a node with outdated cluster state, for example after a suspend, can do no harm.
  */
 
 import { type Statement, statement } from '../base/codec.ts'
@@ -18,7 +18,7 @@ import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-/** The operation that a permit covers. For example, a permit to drain does not allow a reboot. */
+/** The operation that the servers are asked to approve. For example, an approved drain does not allow a reboot. */
 export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
 
 export interface LockState {
@@ -29,18 +29,21 @@ export interface LockState {
     readonly until: Millis
     readonly signers: Set<NodeId>
   } | null
-  /** Counts the rounds of permit requests, so that no nonce is used twice. */
+  /** Counts how often this node has asked the servers for approval, so that each request has a new nonce. */
   rounds: number
-  /** The number of the lock that a majority has permitted since this daemon started. */
+  /** The number of the disruption lock under which a majority of servers has allowed this daemon process to act. */
   permitted: number | null
   permittedFor: LockStep
   permittedAt: Millis
   askAt: Millis
-  /** This node's signed result, which is kept until the plan records it (lock-result.ts). */
+  /** The signed result of this node's work under the disruption lock. It is kept until the cluster state records it. */
   result: LockResult | null
-  /** Since when missing permits, a stopped rollout or a closed maintenance window have blocked this node's step. */
+  /**
+   * Since when a lack of approval from the servers, a stopped rollout or a closed maintenance window have blocked this
+   * node's rollout step.
+   */
   waitsSince: Millis | null
-  /** On the leader: when it first saw the current `initialise` or `join` lock. */
+  /** Leader only: when it first saw the current lock for creating or joining the datastore, so that it can time out. */
   heldSince: { readonly attempt: number; readonly at: Millis } | null
 }
 
@@ -57,7 +60,7 @@ export const startLocks = (now: Millis): LockState => ({
   heldSince: null,
 })
 
-/** Returns the disruption lock if this node holds it. A node that is being removed does not hold that lock. */
+/** Returns the disruption lock if this node holds it. A lock for removing this node does not count as held by it. */
 export function ownLock(state: NodeState): OwnLock | null {
   const act = planOf(state)?.act ?? null
   return act !== null && act.kind !== 'remove' && act.node === state.id ? act : null
@@ -79,7 +82,7 @@ const permitStatement = (era: Digest, act: LockIdentity, nonce: string): Stateme
 export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: LockStep | null): void {
   const { acts } = step.state
   const { now } = step
-  // A reboot permit expires, because another server may have gone down since it was granted.
+  // The servers' approval of a reboot expires, because another server may have gone down since.
   const isOld = wanted === 'reboot' && now - acts.permittedAt >= REBOOT_PERMIT_MS
   if (acts.permitted === act.attempt && acts.permittedFor === wanted && !isOld) return
   acts.permitted = null
@@ -105,8 +108,8 @@ export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: Lock
 }
 
 /**
- * Starts a new round of permit requests. Only permits from one short round count together: permits granted a minute
- * apart do not prove a majority at any one moment, and the lock may have been broken in between.
+ * Starts a new round of asking the servers for approval (permits). Only approvals from one short round count together,
+ * because approvals given a minute apart do not prove that a majority agreed at any one moment.
  */
 function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
   const { state } = step
@@ -120,14 +123,13 @@ function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['aski
 }
 
 /**
- * Whether this voter may grant a permit. The lock must be in its newest plan and in any later entry that it signed: a
- * majority signs every release, so any majority has a voter that refuses a released lock. A server may go down only if
- * each voter of a majority sees a healthy majority without it (rule 6). The holder's own vote does not count then,
- * unless an operator accepted the downtime.
+ * Whether this server may approve the lock holder's operation. The lock must be held both in the committed state and in
+ * any later entry that this server signed, so that no majority approves a lock that was already released. Taking a
+ * server down also requires a healthy majority without it, unless an operator accepted downtime (rule 6).
  */
 function mayPermit(state: NodeState, act: LockIdentity): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
-  // This server may be about to reboot without a permit (isolated.ts), so no other server may go down.
+  // This server may be about to roll back and reboot on its own (isolated.ts), so no other server may go down.
   if (state.os.selfRollbackAt !== null) return false
   const { certified, voting } = state.durable
   const holds = (plan: Plan | undefined): boolean =>
@@ -177,9 +179,9 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // A pending request is always for the lock that this node holds (see `tickHeldLock`).
+  // Comparing the lock number is enough, because this node only requests approval for the lock that it holds.
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
-  // A late permit from an earlier round is ignored. It is not a protocol violation.
+  // Silently ignore an approval that answers an earlier request or arrives too late.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return
   const bytes = permitStatement(plan.era, act, message.nonce)
   if (!plan.voters.includes(from) || !step.crypto.verify(from, bytes, message.signature)) {

@@ -1,6 +1,6 @@
 /**
- * Estimates from one node's view whether a server can safely go down (rule 6), so that the leader does not start a step
- * that no voter would permit. The binding decision is made by a majority, in permits.ts.
+ * Predicts whether a server can go down without breaking the quorum (rule 6), so that the leader does not schedule a
+ * reboot that the servers would refuse. The binding decision is made by a majority, in permits.ts.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -27,7 +27,9 @@ export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLac
   })
 }
 
-/** Returns a server's datastore health: on the leader from the server's report, elsewhere from the leader's view. */
+/**
+ * Returns a server's datastore health. The leader uses that server's report, and other nodes use the leader's summary.
+ */
 export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeFacts['datastore'] {
   if (isLeader(state)) return factsOf(state, id)?.datastore ?? null
   const { datastore } = state.heartbeats.view
@@ -42,11 +44,11 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 }
 
 /**
- * Whether the datastore has a voter that the plan does not list, because its join was aborted just before it succeeded.
- * That server must finish joining first, or another lock holder could wait forever for its vote.
+ * Whether etcd has a voting member that muster has not recorded, because its join was aborted just before it succeeded.
+ * That server must finish joining before another server goes down, because etcd's quorum may need its vote.
  */
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
-  // Use each member's own report, because the leader's combined view is one heartbeat old.
+  // Use each member's own report, because the leader's summary of those reports is one heartbeat behind.
   const reported = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
   const voters = reported.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(

@@ -61,7 +61,10 @@ export function tickAdmission(step: Step): void {
   send(step, asked, { kind: 'join', era: certified.plan.era, record: own.signed })
 }
 
-/** Whether this node may ask to join. A replaced server may, unless it has detected a clone of itself. */
+/**
+ * Whether this node may ask to join. A node that is blocked from the cluster may ask only if it was removed for being
+ * unreachable, and has found no clone of itself.
+ */
 const mayAsk = ({ blocked, admission, clones }: NodeState): boolean =>
   blocked === null || (admission.returns && clones.provenAt === null)
 

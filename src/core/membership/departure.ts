@@ -15,8 +15,8 @@ const hasDeparted = (state: NodeState, id: NodeId): boolean => {
 }
 
 /**
- * Whether to handle a message. A removed node only gets the plan that removed it, with three exceptions: a departing
- * leader may name its successor, any node may fetch the genesis to verify the plan, and a replaced server may rejoin.
+ * Whether to handle a message. A removed node is normally just told of its removal. It may still transfer leadership,
+ * fetch what it needs to verify the removal, and ask to rejoin if it was removed for being unreachable.
  */
 export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
@@ -28,8 +28,8 @@ export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): 
 }
 
 /**
- * Whether the sender is in another cluster generation. Such a sender needs this node's generation to verify the plan
- * that removed it.
+ * Whether the sender may have missed a `muster recover`. It must learn of the recovery before it can verify its
+ * removal.
  */
 const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||

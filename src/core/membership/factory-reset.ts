@@ -1,4 +1,6 @@
-/** Recognises a factory reset in the plan: a removal that carries a marker previously given to the machine. */
+/**
+ * Detects that a machine was removed for a factory reset: the removal carries an ID that the machine was given before.
+ */
 import type { NodeId } from '../base/ids.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
@@ -10,8 +12,8 @@ import { departedOf, type Plan } from '../plan/plan.ts'
 export const MARK_FORGOTTEN = 'forgotten'
 
 /**
- * Returns the factory reset marker of a removed node. Returns null until the node has left both the voters and the
- * datastore, and also if the node was removed without a marker, marked as failed, replaced or revoked.
+ * Returns the ID of the factory reset for which a node was removed. Returns null while the removal is unfinished, and
+ * if the node left for any other reason.
  */
 export function resetMarkOf(plan: Plan, id: NodeId): string | null {
   const left = departedOf(fromOldPlan(plan), id)

@@ -28,7 +28,10 @@ export function isOtherMachine(known: HardwareIds, found: HardwareIds): boolean 
 const areDisjoint = (known: readonly Digest[], found: readonly Digest[]): boolean =>
   known.length > 0 && found.length > 0 && !found.some((id) => known.includes(id))
 
-/** Updates the stored IDs, but keeps any kind that is now missing: a driver may be late or an adapter unplugged. */
+/**
+ * Updates the stored hardware IDs. If no board, network or disk ID is found now, the stored IDs of that kind are kept,
+ * because a driver may load late or an adapter may be unplugged.
+ */
 export const renewedHardwareIds = (known: HardwareIds, found: HardwareIds): HardwareIds => ({
   board: found.board ?? known.board,
   networks: found.networks.length > 0 ? found.networks : known.networks,

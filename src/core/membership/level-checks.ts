@@ -36,8 +36,8 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
 }
 
 /**
- * Rejects raising the format level while an OS image is staged, because the image's muster release was checked only
- * against the current level.
+ * Refuses to raise the format level while a new OS image is installed but not yet booted, because the muster release in
+ * that image was checked only against the current level.
  */
 function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null

@@ -28,7 +28,7 @@ export function membershipProblems(state: NodeState, plan: Plan, now: Millis): H
   ]
 }
 
-/** Returns the nodes that have this cluster's genesis but have never been members. */
+/** Returns the nodes that have found this cluster but have never been admitted to it. */
 const newcomers = (state: NodeState, plan: Plan, now: Millis): readonly { id: string; name: string }[] =>
   presentRecords(state, now)
     .filter(({ id, genesis }) => genesis === state.genesisId && memberOf(plan, id) === undefined)
@@ -152,7 +152,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-/** Reports agents that became unreachable in their rollout step. {@link longLock} covers only lock holders. */
+/** Reports agents that became unreachable during their OS upgrade. {@link longLock} reports the same for servers. */
 function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)

@@ -108,7 +108,10 @@ function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
   return hkdf(sha256, current, undefined, utf8ToBytes('muster network token'), SECRET_BYTES)
 }
 
-/** Passes the rotated network secret to the host. Blocked nodes do so too, or they would accept the old token. */
+/**
+ * Passes the rotated token's secret to the host layer. This also runs on a node that is blocked from the cluster, which
+ * would otherwise keep accepting connections with the old token.
+ */
 export function passNetworkSecret(step: Step): void {
   const { state } = step
   const plan = planOf(state)

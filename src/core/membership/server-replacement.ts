@@ -44,7 +44,10 @@ export interface MembershipState {
   /** The leader term that this state belongs to. The state is reset when the term changes. */
   term: Term
   lookAt: Millis
-  /** Until this time, other changes wait so that a second promotion can make the number of servers odd. */
+  /**
+   * After an agent is promoted to server, removals and rollouts wait until this time if the number of servers is even,
+   * so that a second promotion can first make the number odd.
+   */
   growingUntil: Millis
   readonly damagedSince: Map<NodeId, Millis>
   /** Servers that the plan lists as datastore members but etcd does not, with the time when that was noticed. */
@@ -89,7 +92,7 @@ export function tickMembership(step: Step): void {
   const { plan } = certified
   watchDamaged(step, plan)
   watchDropped(step, plan)
-  // Until it has committed an entry, a leader does not know what its predecessor began.
+  // Wait until this leader has committed an entry in its own term, because only then does it know all earlier changes.
   if (certified.term !== membership.term || isProposed(state, ({ kind }) => kind !== 'admit')) return
   if (handsOver(step, plan)) return
   if (plan.act === null) {
@@ -128,8 +131,8 @@ function watchDamaged({ state, now }: Step, plan: Plan): void {
 }
 
 /**
- * Tracks servers that etcd has removed but the plan still lists as datastore members. This happens if an operator
- * breaks the lock during a demotion. The plan must be corrected, or the server would never rejoin the datastore.
+ * Tracks servers that etcd has removed but muster still lists as etcd members, which happens if an operator interrupts
+ * a demotion with `muster lock break`. Unless muster's list is corrected, such a server never rejoins etcd.
  */
 function watchDropped({ state, now }: Step, plan: Plan): void {
   const { droppedSince } = state.membership
@@ -181,7 +184,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
   if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null)
     return { kind: 'promote', spare }
-  // While the number of servers is even, hold back other changes until the next spare agent has caught up.
+  // A recent promotion made the number of servers even, so wait briefly for a second agent to be ready for promotion.
   if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({
@@ -194,7 +197,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
-/** Updates the plan for a server that etcd no longer lists. Waits first, since status reports may be outdated. */
+/** Returns the change that records that etcd dropped a server, after a delay that rules out outdated reports. */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
   if (first === undefined) return null
@@ -203,7 +206,7 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
   return { kind: 'datastore-left', node, attempt: plan.acts }
 }
 
-/** Finds an agent that can take over a departed node's now unused name: its successor, or the reset machine. */
+/** Finds an agent to rename to a removed node's name: its designated replacement, or the same machine after a reset. */
 function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
   for (const left of plan.departed) {
     const heir = left.successor ?? plan.members.find((member) => wantsNameOf(member, left))?.id
@@ -258,10 +261,10 @@ export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan):
   )
 }
 
-/** Returns the servers that were unreachable or corrupt for the replacement delay, and are not healthy in etcd. */
+/** Returns the servers to replace: unreachable or with a corrupt datastore for too long, and not healthy in etcd. */
 export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[] {
   const replaceAfterMs = replaceDelayMs(plan)
-  // The downtime counters may predate this leadership, so first wait for fresh status reports.
+  // A new leader waits for fresh status reports before it declares a server dead, because its own data may be outdated.
   const ledMs = now - (state.replication.leadership?.since ?? now)
   if (replaceAfterMs === 0 || ledMs < FACTS_REPEAT_MS) return []
   const healthy = new Set(
@@ -280,7 +283,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
     (member) =>
       member.role === 'agent' &&
       (member.mayServe || plan.settings.promote === 'any') &&
-      // An agent in its rollout step is about to reboot, and voters reject its promotion until it is back.
+      // Skip an agent whose OS is being upgraded, because it is about to reboot.
       osRolloutStepOf(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
@@ -296,7 +299,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
     .sort((a, b) => Number(b.mayServe) - Number(a.mayServe))
 }
 
-/** Like a learner in Raft, the agent must have the newest plan before it gets a vote. */
+/** Whether an agent is ready and has the newest cluster state, which it needs before promotion, like a Raft learner. */
 export function isCaughtUp(state: NodeState, id: NodeId, now: Millis): boolean {
   return isReady(state, id, now) && state.heartbeats.indexes.get(id) === certifiedOf(state)?.index
 }
@@ -308,7 +311,8 @@ const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
 
 /**
  * Returns why no agent can be promoted now, or null. The live voters must be a majority even after the promotion, in
- * case the new server fails immediately. A single voter is exempt, because the second voter signs first.
+ * case the new server fails immediately. A single server is exempt, because it commits a promotion only after the new
+ * server has signed it.
  */
 export function promotionError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { length } = plan.voters
@@ -325,7 +329,7 @@ export const LEARNER_PENDING = 'another server is still joining the datastore'
 export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  // Also check liveness as shown in the status, which detects an unreachable server seconds before check-quorum.
+  // Also check the heartbeat timeouts, which detect an unreachable server seconds before Raft's quorum check does.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const silent = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
   if (silent !== null) return `without it only ${silent.well} of ${silent.all} servers answer`
@@ -360,7 +364,7 @@ function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): 
 function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
   const { state, now } = step
   const isMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
-  // Only a member of the datastore can remove another one, and no server removes itself.
+  // Hand over leadership if this leader cannot do the removal: it is being removed itself, or is not an etcd member.
   const successor = successorOf(state, plan, now, isMember(act.node) ? isMember : () => true)
   if (act.node === state.id || (isMember(act.node) && !isMember(state.id) && successor !== null)) {
     transferLeadership(step, successor)
@@ -377,7 +381,8 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // A status report from before the removal began may omit a server that has just joined the datastore.
+  // Trust the server's absence from etcd's member list only if it was listed before, or after a delay, because an
+  // outdated list may simply predate the server's join.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
@@ -396,8 +401,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
 }
 
 /**
- * Whether to cancel a removal that has become unsafe. If *b* fails while *a* is being removed, the quorum needs *a*,
- * and *a*'s disruption lock blocks the replacement of *b*. The removal is cancelled only if *a* is healthy (rule 6).
+ * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6). This happens if another
+ * server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
  */
 function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal

@@ -60,14 +60,15 @@ export function trackDowntime(step: Step, plan: Plan): void {
   if (missedMs >= SILENT_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
   silence.lookAt = after(step, MEMBERSHIP_MS)
   for (const { id } of plan.members) {
-    // Downtime does not count during a cluster shutdown, or during the startup that follows it.
+    // Reset the member's downtime if it is alive, or if the whole cluster is shutting down or starting up again.
     if (isAlive(state, id, now) || state.shutdown !== null) {
       members.delete(id)
       continue
     }
     const known = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
-    // Any message since the last check also resets the counter, because this node may have been frozen.
+    // Restart the downtime count if the member has shown any sign of life, which a check can miss while this node is
+    // frozen.
     const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
     if (isBroken) members.set(id, { since: now, seq })
   }

@@ -1,10 +1,13 @@
-/** Decides from the features' vetoes whether a machine may leave or reboot. The plan checks the quorum separately. */
+/** Lets features, such as volumes, veto the removal or reboot of a machine. The quorum is checked separately. */
 import type { NodeId } from '../base/ids.ts'
 import { markInReason } from '../old-formats/plan.ts'
 import type { Command, CommandAnswer } from '../plan/commands.ts'
 import { no } from '../plan/commands.ts'
 
-/** `reset` is `muster reset`, and `erase` is a factory reset. Nothing can veto the revocation of a stolen machine. */
+/**
+ * The ways of leaving the cluster that can be vetoed. `reset` is `muster reset`, and `erase` is a factory reset.
+ * Revocation is not listed, because nothing may prevent locking out a stolen machine.
+ */
 export const DEPARTURE_KINDS = ['remove', 'replace', 'reset', 'erase'] as const
 
 export interface Disruption {
@@ -15,17 +18,17 @@ export interface Disruption {
 export interface Veto {
   readonly message: string
   readonly hint: string
-  /** The feature cannot tell whether data would be lost. Only this kind of veto can be overridden. */
+  /** Set if it is unknown whether data would be lost. Only such a veto can be overridden, with `--allow-unchecked`. */
   readonly isUnknown?: true
 }
 
-/** Returns how a command takes its first target out of the cluster, or null if features cannot veto the command. */
+/** Returns how a command takes a machine out of the cluster, or null if the command cannot be vetoed. */
 export function departureKindOf(command: Command, why: string | null): Disruption['kind'] | null {
   if (command.verb !== 'remove') return command.verb === 'replace' ? 'replace' : null
   return (command.reset ?? markInReason(why)) === undefined ? 'remove' : 'erase'
 }
 
-/** Returns null if the departure may go ahead. */
+/** Returns the error for a vetoed removal of a machine, or null if the removal may proceed. */
 export function departureRefusal(vetoes: readonly Veto[], allowUnchecked: boolean): CommandAnswer | null {
   const veto = vetoes.find(({ isUnknown }) => !isUnknown) ?? (allowUnchecked ? undefined : vetoes[0])
   if (veto === undefined) return null

@@ -1,6 +1,6 @@
 /**
- * Reads plans of format level 15. That level stores the factory reset marker and the target version of a settings
- * change in a command's reason text, so both are lost when the entry drops out of the history.
+ * Reads cluster state of format level 15. That level has no fields for a factory reset's ID or an upgrade's target
+ * version, so both are parsed from the text of history entries, and are lost when those entries expire.
  */
 import type { NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../base/levels.ts'
@@ -15,7 +15,10 @@ export const markInReason = (why: string | null | undefined): string | undefined
 
 const read = new WeakMap<Plan, Plan>()
 
-/** Converts a level 15 plan to the current fields. The hash changes, so use it only to read or raise the level. */
+/**
+ * Converts cluster state of format level 15 to the current fields. The result has a different hash than the signed
+ * original, so use it only for reading, or when raising the format level.
+ */
 export function fromOldPlan(plan: Plan): Plan {
   if (levelOf(plan) > FIRST_LEVEL) return plan
   const known = read.get(plan) ?? withFields(plan)

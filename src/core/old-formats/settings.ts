@@ -48,7 +48,7 @@ export function fromOldKubernetes(k3s: KubernetesSettings): KubernetesSettings {
   return etcdHeartbeatMs === undefined ? plain : { ...plain, etcdHeartbeatMs }
 }
 
-/** Converts a settings change from 0.2.0 or a script. Its `operators` list replaces both operators and readers. */
+/** Converts a settings change in the format of 0.2.0, whose `operators` list also replaces the read-only keys. */
 export const fromOldChange = <T extends SomeSettings>(changed: T): T =>
   fromOldSettings(changed.operators === undefined ? changed : { readers: null, ...changed })
 
@@ -68,7 +68,10 @@ const isHeartbeatWord = (word: string): boolean => word.startsWith(HEARTBEAT_WOR
 export const settingsAt = (level: number, settings: ClusterSettings): ClusterSettings =>
   upToLevel(level, 'settings', level > FIRST_LEVEL ? settings : toOldSettings(settings))
 
-/** Applies the level 15 encodings. `failoverAfterMs` keeps its own field if the k3s settings have no room for it. */
+/**
+ * Converts settings to format level 15, which stores `failoverAfterMs` in a k3s environment variable. The value stays
+ * in its own field if there are no k3s settings, or if the variable would exceed their size limit.
+ */
 export function toOldSettings({ readers, ...settings }: ClusterSettings): ClusterSettings {
   const operators = writtenKeys({ ...settings, readers })
   const { failoverAfterMs, ...others } = settings
@@ -77,7 +80,10 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
   return { ...(kubernetesSettingsSchema.safeParse(k3s).success ? { ...others, k3s } : settings), operators }
 }
 
-/** Copies the level 15 `failover_after` variable from `source`, so that changing it does not trigger a rollout. */
+/**
+ * Copies the environment variable in which format level 15 stores `failover_after` from `source`, so that a change to
+ * this setting alone does not restart k3s.
+ */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
   failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))
 
@@ -89,7 +95,10 @@ export function withOldHeartbeat(settings: ClusterSettings, ms: number | undefin
   return { ...settings, operators: [...operators.filter((each) => !isHeartbeatWord(each)), ...word] }
 }
 
-/** Returns the k3s environment. It keeps the unused heartbeat variable of 0.2.0 to avoid restarting servers. */
+/**
+ * Returns the environment variables for k3s. They include an unused variable that 0.2.0 set, because a changed
+ * environment would restart k3s on the servers.
+ */
 export const environmentOf = (k3s: KubernetesSettings, role: 'server' | 'agent'): Record<string, string> =>
   withVariable(k3s, HEARTBEAT, k3s.etcdHeartbeatMs)[role].env
 

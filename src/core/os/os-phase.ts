@@ -31,18 +31,20 @@ import type { NodeState } from '../state.ts'
 import { healthError } from './machine-health.ts'
 
 export interface OsState {
-  /** Null if the machine has no A/B slots, or if the host has not reported them yet. */
+  /** Null if the machine has no A/B slots, or if the host layer has not reported them yet. */
   facts: OsFacts | null
-  /** True once the host has confirmed that the machine has no A/B slots. */
+  /** True once the host layer has confirmed that the machine has no A/B slots. */
   slotless: boolean
   trialSince: Millis | null
   wellSince: Millis | null
-  /** The last reboot order that was given within the maintenance window. */
+  /** When this machine was last told to reboot during its maintenance window, and for which rollout step. */
   goesDown: { readonly attempt: number; readonly at: Millis } | null
   /** How long this node has been without a leader. It is tracked only during a trial boot. */
   leaderless: LastingCondition | null
   datastoreLeaderless: LastingCondition | null
-  /** When the host was told to roll back without a permit. It is cleared if the machine does not reboot in time. */
+  /**
+   * When this machine began to roll back its OS without the servers' approval. Cleared if no reboot follows in time.
+   */
   selfRollbackAt: Millis | null
 }
 
@@ -64,14 +66,18 @@ export type OsPhase =
   | 'staged'
   /** The node is drained, and the new image boots next. */
   | 'drained'
-  /** The maintenance window has closed or the rollout was aborted. The machine undoes and declines its step. */
+  /** The maintenance window has closed or the rollout was aborted, so the machine undoes its preparations to reboot. */
   | 'called-off'
   | 'declined'
   | 'trial'
   | 'proven'
-  /** The trial has failed. The reboot into the previous image needs a permit. */
+  /**
+   * The new image failed its trial boot. A server now needs the other servers' approval to reboot into the old image.
+   */
   | 'failed'
-  /** The trial image is rejected, but the machine has no rollout step in which to reboot. */
+  /**
+   * The running image is rejected, but the rollout no longer allows a reboot. The next boot uses the previous image.
+   */
   | 'disowned'
   | 'fallen'
   /** The machine runs the desired image, but has not been healthy for long enough yet. */
@@ -105,7 +111,7 @@ const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
 export const isBeforeReboot = (phase: OsPhase): boolean => BEFORE_REBOOT.has(phase)
 
 export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
-  // If the datastore rolls back too, the distribution must be off before the reboot.
+  // If the rollback also restores the datastore, wait for Kubernetes to stop before rebooting.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
   switch (osPhase(state, plan, now)) {
     case 'staged':
@@ -135,7 +141,10 @@ export const isSteady = (state: NodeState, now: Millis): boolean =>
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
-/** Whether a closed window or an abort cancels the rollout step. It is too late just after a reboot order. */
+/**
+ * Whether this machine's OS upgrade is cancelled, because the maintenance window has closed or the rollout was aborted.
+ * The upgrade cannot be cancelled just after the machine was told to reboot.
+ */
 function isCalledOff(
   { os: { goesDown } }: NodeState,
   { policy, state }: OsRollout,
@@ -143,7 +152,7 @@ function isCalledOff(
   attempt: number,
   now: Millis,
 ): boolean {
-  // A host that has just started does not know the window, and reports it closed.
+  // Check that a maintenance window is configured, because `isOpen` is always false just after the daemon starts.
   const isOutOfHours = policy.window !== null && !isOpen
   if (!isOutOfHours && state !== 'aborted') return false
   return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
@@ -160,8 +169,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
 }
 
 /**
- * Whether the leader was still heard {@link LEADER_QUORUM_MS} after this node became healthy, which proves that it has
- * a majority. An image may isolate a whole site with the leader, which then stays leader long enough to look healthy.
+ * Whether this node still heard the leader {@link LEADER_QUORUM_MS} after becoming healthy. A leader without a majority
+ * steps down within that time, so this rules out a new OS image that cuts both off from the other servers.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
@@ -170,7 +179,10 @@ function reachesMajority(state: NodeState): boolean {
   )
 }
 
-/** Returns why the trial image must be rolled back. An image from a cancelled step gets no time to become healthy. */
+/**
+ * Returns why the OS image in its trial boot must be rolled back, or null. An image that is left over from a cancelled
+ * upgrade gets no time to become healthy.
+ */
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts, wellSince, trialSince } = state.os
   const { os } = plan
@@ -200,12 +212,12 @@ export const isLeftover = (
   { trial, digest }: { readonly trial: number | null; readonly digest: string | null },
 ): boolean => trial !== attempt && (isBack || !isImageOf(target, digest))
 
-/** A power cut booted the image, and the rollout was aborted meanwhile: this machine does not keep it. */
+/** Whether the new image was booted by accident, such as a power cut, and its rollout has been aborted. */
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Whether the node runs the image that is being rolled back, although the plan counts the node as rolled back. The
- * image then stays unconfirmed, so that the machine can still fall back.
+ * Whether the node still runs the image that is being rolled back, although it is recorded as rolled back. That image
+ * must not be made permanent, so that the machine can still return to the previous image.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

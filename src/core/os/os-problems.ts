@@ -26,7 +26,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   ]
 }
 
-/** Formats a `muster rollout` command for the image rollout. It needs `--os` during a settings rollout. */
+/** Formats a `muster rollout` command for the OS rollout, adding `--os` if a settings rollout is also in progress. */
 export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
@@ -34,7 +34,7 @@ export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags =
 export const lostText = (plan: Plan): string =>
   isOsUnderWay(plan) ? `end the rollout step of the lost machine with ${osBreakText(plan)}, then ` : ''
 
-/** Returns a hint that names the pre-rollout snapshot, because the previous image may not read newer data. */
+/** Returns a hint that names the datastore snapshot from before the rollout, or an empty string if there is none. */
 export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
   snapshot?.node == null
     ? ''

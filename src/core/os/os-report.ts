@@ -21,7 +21,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     fetched,
     open: isOpen,
     trial,
-    // A rejected image is reported as unhealthy, so that the leader grants the rollout step to roll it back.
+    // Report a rejected OS image as unhealthy, so that the leader schedules the reboot that rolls it back.
     healthy: isSteady(state, now) && !facts.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,

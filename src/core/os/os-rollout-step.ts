@@ -25,7 +25,8 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // The daemon may have ordered a rollback without a permit just before it restarted.
+  // The previous daemon process may have begun a rollback without the servers' approval, so assume that a reboot is
+  // near.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -49,7 +50,7 @@ export function tickOsRolloutStep(step: Step): void {
   signReboot(step)
 }
 
-/** Returns what the host should do with the A/B slots, or null if it must not touch them. */
+/** Returns what the host layer should do with the A/B slots, or null if it must not touch them. */
 export function osOrder(step: Step): OsOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -80,8 +81,8 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // Both orders cancel the trial boot and uncordon the node, which would otherwise stay drained until its next
-    // window.
+    // Both `rest` and `stage` cancel the boot of the new image and uncordon the node, which would otherwise stay
+    // drained.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -108,7 +109,10 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
 const CHANGED =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
-/** Whether this machine got a different image than the first machine with the same repositories, as if a tag moved. */
+/**
+ * Whether a mutable tag gave this machine a different OS image than the first upgraded machine with the same
+ * repositories.
+ */
 function hasDifferentImage(
   { heartbeats }: NodeState,
   { target, moved }: OsRollout,
@@ -121,7 +125,7 @@ function hasDifferentImage(
   return first != null && first.offer !== own.offer
 }
 
-/** Whether a failed image may be rolled back now. An isolated server needs no permit (isolated.ts). */
+/** Whether a failed OS image may be rolled back now. A server needs the others' approval, unless it is isolated. */
 function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
@@ -130,12 +134,15 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   return true
 }
 
-/** A server needs a permit. An agent needs a leader, except for a rollback, because the image may be isolating it. */
+/**
+ * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval. An agent only
+ * needs to reach the leader, and not even that for a rollback, because the new image may have broken its network.
+ */
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // The step need not be compared, because permits.ts discards a permit that was given for another step.
+  // `step` need not be checked, because permits.ts discards an approval that was given for a different operation.
   return state.acts.permitted === act.attempt
 }
 

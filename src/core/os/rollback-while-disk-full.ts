@@ -22,12 +22,13 @@ import { osPhase } from './os-phase.ts'
 import { takeOsFacts } from './os-rollout-step.ts'
 
 /**
+ * Returns the instruction to roll back the OS image while the disk is full, or null if no rollback is due.
  * @param since when the disk first rejected a write
- * @param waiting the queued events; the host's state reports among them are applied immediately
+ * @param waiting the queued events, from which the latest OS, datastore and mesh reports are applied immediately
  */
 export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readonly Event[]): OsOrder | null {
   const { state, now } = step
-  // Use only the latest report of each kind. Each is complete, and an older report would restart the trial timer.
+  // Apply only the latest report of each kind, because replaying an older one could restart the trial boot's timer.
   const os = waiting.findLast((event) => event.kind === 'os')
   const distribution = waiting.findLast((event) => event.kind === 'distribution')
   const mesh = waiting.findLast((event) => event.kind === 'mesh')
@@ -42,9 +43,10 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
-  // If the disk recovers during the reboot, this server must not permit another server to go down.
+  // Record the rollback, so that this server approves no other server's reboot if its disk recovers before it goes
+  // down.
   state.os.selfRollbackAt = now
-  // Clear the cached order, so that the current order is sent to the host once the disk recovers.
+  // Forget the desired OS state that was last sent, so that it is sent to the host layer again once the disk recovers.
   state.lastOrders.os = ''
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

@@ -30,8 +30,8 @@ export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boole
   a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
 
 /**
- * Returns the settings after a cancelled restore, without the backup's manifests. The server that continues may have
- * the old or the restored data, and mismatched manifests would delete objects. With no manifests, all objects stay.
+ * Returns the settings after a cancelled restore, with no manifests if the restore had replaced them. The datastore may
+ * now hold old or restored data, and manifests that do not match it would make k3s or k0s delete objects.
  */
 export const settingsAfterCancelledRestore = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null
@@ -72,7 +72,7 @@ export function backupError(plan: Plan, node: NodeId): { fault: string; hint: st
 /** Returns the servers that have datastore data. During a rebuild, `members` is empty and `remains` lists them. */
 const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] => remains?.nodes ?? members
 
-/** Whether a restore may take the disruption lock. It may take over from a rebuild or join, which could be stuck. */
+/** Whether a restore may take the disruption lock: the lock is free, or is held for a datastore rebuild or join. */
 export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset', 'join'].includes(act.kind)
 
 /** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */
@@ -104,6 +104,6 @@ export function beginFromBackup(
 
 export interface BackupSchedule {
   readonly everyMs: number
-  /** Time of day of the first one, UTC. */
+  /** The time of day of the first backup, in milliseconds after midnight UTC. */
   readonly atMs: number
 }

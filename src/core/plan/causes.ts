@@ -28,7 +28,9 @@ export const outcomeSchema = z.strictObject({
 })
 export type LockOutcome = z.infer<typeof outcomeSchema>
 
-/** A signed promise that the lock holder is healthy, and will never go down for this attempt. */
+/**
+ * A machine's signed statement that it gives up its rollout step: it is healthy, and will not restart for that step.
+ */
 export const declineSchema = z.strictObject({
   act: ownLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
@@ -49,7 +51,7 @@ export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** Gives a new cluster the format level of its first machines, and the settings that a genesis cannot store. */
+  /** Sets a new cluster's format level, and the settings that the older format of its initial state could not store. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
@@ -75,7 +77,7 @@ const causeKinds = [
     kind: z.literal('command'),
     ordered: orderedCommandSchema,
     targets: z.array(nodeIdSchema).max(2),
-    /** The signed node records of targets that are not members. */
+    /** The signed self-descriptions (gossip records) of the nodes that the command names, if they are not members. */
     records: z.array(signedRecordSchema).max(2),
     /** For a promotion: the servers' secret, encrypted for the new server. */
     sealed: sealedSecretSchema.nullable(),
@@ -83,7 +85,9 @@ const causeKinds = [
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
-    /** Manifest changes apply without a rollout. Absent only in stored entries that muster 0.1.0 took part in. */
+    /**
+     * Set if the command applies manifest changes at once, without a rollout. Only entries from 0.1.0 clusters lack it.
+     */
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
@@ -232,7 +236,10 @@ export const signRebootResult = (
   signature: crypto.sign(landingStatement(era, landing)),
 })
 
-/** Validates a reboot result. Success needs the target image's digest, or in a rollback any other (rule 7). */
+/**
+ * Whether a signed reboot result is valid for the current disruption lock. A successful upgrade must report the new
+ * image's digest, and a successful rollback must report any other digest (rule 7).
+ */
 function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResult): boolean {
   return (
     act?.kind === 'reboot' &&

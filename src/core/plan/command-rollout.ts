@@ -47,7 +47,7 @@ export const commandRolloutSchema = guardedCommandSchema.extend({
 })
 export type CommandRollout = z.infer<typeof commandRolloutSchema>
 
-/** Tells the host to request permission (`errand.begin`), run the command and report the result. */
+/** Tells the host layer to request permission (`errand.begin`), run the command and report the result. */
 export interface GuardedCommandOrder {
   readonly attempt: number
   readonly words: readonly string[]

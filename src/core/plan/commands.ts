@@ -1,6 +1,6 @@
 /**
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
- * signature (rule 9). Each command runs once, and expires after {@link COMMAND_WINDOW} plan indexes.
+ * signature (rule 9). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
  */
 import * as z from 'zod'
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
@@ -18,13 +18,16 @@ import { clusterSettingsSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
 import { resetMarkSchema } from './plan.ts'
 
-/** For how many plan indexes a command is valid: enough for a slow operator, and few enough to detect replays. */
+/**
+ * A command expires after this many commits. That leaves time for a slow operator, and limits how many command IDs must
+ * be remembered to detect replays.
+ */
 export const COMMAND_WINDOW = 64
 
 /** A node name, or an unambiguous prefix of a node ID. */
 const wordSchema = z.string().min(1).max(128)
 
-/** The leader checks the command and answers, but proposes nothing. */
+/** If set, the leader validates the command and answers, but changes nothing. */
 const dryRunSchema = z.literal(true).optional()
 
 type SettingsChange = {
@@ -43,7 +46,9 @@ const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
   ),
 )
 
-/** Returns the settings that differ. `readers` is sent with `operators`, because `operators` alone replaces both. */
+/**
+ * Returns the settings that differ. A change to `operators` also includes `readers`, which it would otherwise clear.
+ */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
   const changed = names.filter((name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)))
@@ -65,7 +70,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   /** Permanently bans a node's key from the cluster. */
   z.strictObject({ verb: z.literal('revoke'), node: wordSchema }),
   z.strictObject({ verb: z.literal('remove'), node: wordSchema, reset: resetMarkSchema.optional() }),
-  /** `new`, the same machine with a new identity, gets the name of `old`. */
+  /** Replaces the member `old` with the node `new`, which takes over its name. */
   z.strictObject({ verb: z.literal('replace'), old: wordSchema, new: wordSchema }),
   z.strictObject({ verb: z.literal('promote'), node: wordSchema }),
   /** Makes a server an agent, and excludes it from automatic promotion. */
@@ -84,7 +89,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     allowDowngrade: z.literal(true).optional(),
     dryRun: dryRunSchema,
   }),
-  /** Sets one manifest, or removes it if `file` is null. Without a URL a member must have the file. */
+  /** Sets one manifest, or removes it if `file` is null. A file without a URL must already be stored on a member. */
   z.strictObject({
     verb: z.literal('manifest'),
     name: manifestNameSchema,
@@ -160,7 +165,7 @@ export type OrderedCommand = z.infer<typeof orderedCommandSchema>
 /** A command retried with the same key runs only once, on any server. Save the key before the first attempt. */
 export interface IdempotencyKey {
   readonly name: string
-  /** The plan index at the first attempt. */
+  /** The index of the cluster state when the command was first sent. Retries reuse it to get the same command ID. */
   readonly index: number
 }
 

@@ -93,15 +93,15 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** How many node identities beyond `expect` bootstrap tolerates. */
+/** How many more nodes than expected may take part in bootstrap without the risk of forming two clusters. */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
-/** The number of nodes needed to form a cluster. Any two such quorums among `expect` + slack nodes overlap. */
+/** The number of nodes needed to form a cluster: a majority of the expected nodes plus the tolerated extra node. */
 export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()
 
-/** Returns the cluster ID: the hash of the genesis, which excludes the term and the certificate. */
+/** Returns the cluster ID, which is the hash of the cluster's initial state (genesis) without its signatures. */
 export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
   const known = genesisIds.get(genesis)
   if (known !== undefined) return known
@@ -126,7 +126,7 @@ export interface Founder {
   readonly claim: Claim
 }
 
-/** Computes the genesis deterministically, so that every node can verify a proposal before accepting it. */
+/** Computes a cluster's initial state deterministically, so that every node can verify a proposed state. */
 export function genesisWithoutSecrets(
   crypto: Crypto,
   network: string,

@@ -1,6 +1,6 @@
 /**
- * Counts votes for a leader, a plan entry or a permit by joint consensus (§4.3 of Ongaro's thesis): while the voters
- * change, a majority of both the old and the new voters must agree. docs/protocol.md explains why.
+ * Counts votes by joint consensus (§4.3 of Ongaro's thesis): while the voters change, a majority of both the old and
+ * the new voters must agree. docs/protocol.md explains why.
  */
 import type { NodeId } from '../base/ids.ts'
 import { isMajorityOf } from './quorum.ts'

@@ -1,4 +1,4 @@
-/** Defines orders (the complete desired state that the core sends to the host) and facts (the observed state). */
+/** Defines orders (the complete desired state that the core sends to the host layer) and facts (the observed state). */
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../base/settings.ts'
@@ -68,26 +68,31 @@ export type DistributionOrder =
   | {
       readonly kind: 'etcd'
       /**
-       * `initialise` creates the datastore, once per epoch and only if no data exists. `join` joins through `members`,
-       * first as a learner. `run` never creates or joins. `reset` makes this server the only member, and moves its data
-       * to this epoch. `stop` is for agents and removed nodes.
+       * What to do with etcd. `initialise` creates the datastore, once per `epoch` and only if no data exists. `join`
+       * joins through `members`, first as a learner. `run` only starts an existing member. `reset` makes this server
+       * the only member, and marks its data with the new `epoch`. `stop` is for agents and removed nodes.
        */
       readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
-      /** Counts datastore initialisations and resets, from 1. The data is marked with the epoch and `genesis`. */
+      /**
+       * Counts the attempts to create or rebuild the datastore, from 1. The data on disk is marked with this number.
+       */
       readonly epoch: number
-      /** The epoch in which the datastore was created. A reset never uses older data. */
+      /**
+       * The number (`epoch`) of the attempt that created the datastore. A rebuild never uses data from an earlier
+       * attempt.
+       */
       readonly made: number
       readonly genesis: Digest
       readonly self: DatastoreMember
       readonly members: readonly DatastoreMember[]
       readonly clusterId: string | null
-      /** The members to remove from the datastore, including voters. Only the leader's order lists them. */
+      /** The names of the etcd members to remove, even if they vote. The list is empty except on muster's leader. */
       readonly gone: readonly string[]
-      /** Learners left over from an aborted join. */
+      /** The names of etcd learners to remove, because their join was aborted. */
       readonly evict: readonly string[]
       /** The 32-byte secret from which the cluster's CA is derived. */
       readonly secret: Uint8Array
-      /** For a reset: the digest of the decrypted backup on this disk. */
+      /** When restoring a backup (action `reset`): the digest of the decrypted backup file on this disk. */
       readonly backup?: Digest
       /** A longer heartbeat interval for distant servers. It applies from etcd's next start. */
       readonly heartbeatMs?: number
@@ -98,10 +103,12 @@ export type DistributionOrder =
 export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly kind: Kind
   readonly role: 'server' | 'agent'
-  /** The same actions as in the etcd order. An agent gets only `stop`, or `run` once a datastore exists. */
+  /** What to do with the datastore, as described in {@link DistributionOrder}. Agents get only `run` or `stop`. */
   readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
   readonly epoch: number
-  /** The epoch in which the datastore was created. The datastore keeps the tokens of that epoch. */
+  /**
+   * The number (`epoch`) of the attempt that created the datastore. The join tokens depend on it, even after a rebuild.
+   */
   readonly made: number
   readonly genesis: Digest
   readonly self: DatastoreMember
@@ -116,31 +123,34 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   /** Names of removed machines. Their Kubernetes Nodes are deleted, unless a current member has the same name. */
   readonly gone: readonly string[]
   readonly evict: readonly string[]
-  /** The 32-byte secret from which each epoch's server token is derived. Null on agents. */
+  /** The 32-byte secret from which the server token is derived. Null on agents. */
   readonly secret: Uint8Array | null
   /** The 32-byte secret from which the agent token is derived. Null until this node knows it. */
   readonly agentSecret: Uint8Array | null
-  /** During a rotation, the secret that other nodes may be using. The host tries it if k3s rejects `secret`. */
+  /** During a rotation, the secret that other nodes may be using. The host layer tries it if k3s rejects `secret`. */
   readonly otherSecret: Uint8Array | null
   readonly otherAgentSecret: Uint8Array | null
-  /** Whether the host must replace the k3s tokens that were derived from `otherSecret` and `otherAgentSecret`. */
+  /** Whether the host layer must replace the k3s tokens that were derived from `otherSecret` and `otherAgentSecret`. */
   readonly renews: boolean
-  /** Here and in `prepare`, servers get the plan's manifests and agents none. {@link ManifestsOrder} applies them. */
+  /**
+   * The settings to run with. They list manifests only on servers, where {@link ManifestsOrder} says when to apply
+   * them.
+   */
   readonly settings: KubernetesSettings
   /** The settings revision. A change restarts k3s, unless both revisions are equivalent on this machine. */
   readonly revision: number
   /** The version to run, or null to run whichever binary is installed. */
   readonly version: string | null
   /**
-   * The next or current settings, whose files are downloaded and verified while the old version runs. A node does not
-   * start, join or switch until it reports `prepared`. Missing files of the current `settings` are fetched first.
+   * The settings whose binary and images must be downloaded and verified in advance, while the old version still runs.
+   * The node reports `prepared` when it has them. Any missing files of the current `settings` are fetched first.
    */
   readonly prepare: { readonly revision: number; readonly settings: KubernetesSettings }
-  /** The name of a datastore snapshot that the host must take, unless it is already on this disk. */
+  /** The name of a datastore snapshot that the host layer must take, unless it is already on this disk. */
   readonly snapshot: string | null
-  /** For a reset: the local snapshot to restore, or null to use the existing data. */
+  /** When rebuilding the datastore: the local snapshot to restore, or null to use the existing data. */
   readonly source: string | null
-  /** For a reset: the decrypted backup on this disk. */
+  /** When restoring a backup (action `reset`): the digest of the decrypted backup file on this disk. */
   readonly backup?: Digest
 }
 
@@ -179,7 +189,7 @@ export interface DistributionFacts {
   readonly problems: readonly HostProblem[]
 }
 
-/** Tells the host which manifests k3s or k0s may apply on this machine (core/datastore/manifest-lease.ts). */
+/** Tells the host layer which manifests k3s or k0s may apply on this machine (core/datastore/manifest-lease.ts). */
 export interface ManifestsOrder {
   readonly kind: KubernetesKind
   readonly planned: readonly Manifest[]
@@ -187,15 +197,21 @@ export interface ManifestsOrder {
   readonly isWanted: boolean
   /** The names of the manifests to apply. All other manifests are withdrawn. */
   readonly due: readonly string[]
-  /** The expiry on the core's clock. Null while the plan may be stale; nothing may then be applied or deleted. */
+  /**
+   * Until when, on the monotonic clock, manifests may be applied or deleted. Null forbids both, because this server's
+   * cluster state may be outdated.
+   */
   readonly until: Millis | null
 }
 
-/** Tells the host whether to hold the cluster's shared IP address (core/shared-address/lease.ts). */
+/** Tells the host layer whether to hold the cluster's shared IP address (core/shared-address/lease.ts). */
 export interface AddressOrder {
   readonly number: number
   readonly address: string | null
-  /** `until` is on the core's clock. `as-is` keeps an address set before the daemon restarted, until it expires. */
+  /**
+   * Whether to configure the address, and until when on the monotonic clock. `as-is` leaves an address that the
+   * previous daemon process configured in place until it expires.
+   */
   readonly hold: { readonly until: Millis } | 'no' | 'as-is'
   /** No server has held the address recently, so any host that answers for it is outside the cluster. */
   readonly isNew: boolean
@@ -206,19 +222,19 @@ export interface AddressFacts {
   /** This machine is in the shared address's subnet, and no other host answers for the address. */
   readonly canHold: boolean
   readonly isSet: boolean
-  /** The number of the last order after which the address was released. */
+  /** The `number` of the last {@link AddressOrder} after which the address was no longer configured on this machine. */
   readonly done: number
   /** Set if the machine's own address in the shared address's subnet comes from DHCP. */
   readonly isLeased?: true
   readonly problems: readonly HostProblem[]
 }
 
-/** Tells the host which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
+/** Tells the host layer which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
 export interface FailoverOrder {
   readonly lost: readonly LostMachine[]
   /** The addresses of the other servers, used if the local Kubernetes API does not respond. */
   readonly otherServers: readonly string[]
-  /** When the order expires, on the core's clock. */
+  /** When this list of failed machines expires, on the monotonic clock. */
   readonly until: Millis
 }
 

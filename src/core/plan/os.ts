@@ -1,4 +1,4 @@
-/** Defines OS image rollouts in the plan, reports about A/B slots, and orders to the host (rules 6 and 7). */
+/** Defines the stored state of OS image rollouts, and the observed and desired A/B slots (rules 6 and 7). */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
@@ -101,11 +101,14 @@ export const osSchema = z.strictObject({
     .strictObject({
       name: z.string().min(1).max(64),
       node: nodeIdSchema.nullable(),
-      /** The generation of the secrets at the time. k3s can read the snapshot only with those secrets. */
+      /** The number of token rotations before the snapshot. k3s cannot read the snapshot after a further rotation. */
       generation: countSchema,
     })
     .nullable(),
-  /** Set if a rollback also restores the snapshot. `isBegun` means that the current datastore has been abandoned. */
+  /**
+   * Set if an OS rollback also restores the datastore from the snapshot that was taken before the rollout. `isBegun`
+   * becomes true when the restore starts, and the servers stop using the current data.
+   */
   restore: z
     .strictObject({ name: z.string().min(1).max(64), node: nodeIdSchema, isBegun: z.boolean() })
     .nullable(),
@@ -117,7 +120,9 @@ export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean
 
 /** Identifies what a machine actually received for an image with a mutable tag. */
 export interface ImageOrigin {
-  /** Identifies the repositories and architecture. Only machines with equal values can be compared. */
+  /**
+   * Identifies the repositories and CPU architecture. Two machines' images are comparable only if this value is equal.
+   */
   readonly repositories: string
   /** A fingerprint of the content, which is equal on machines that received the same image. */
   readonly offer: string
@@ -128,7 +133,10 @@ const ORIGIN = ' from repositories '
 export const versionFrom = (version: string, { repositories, offer }: ImageOrigin): string =>
   `${version}${ORIGIN}${repositories} ${offer}`
 
-/** Parses the image origin from a reported version. Returns null if it has none, as with an immutable tag. */
+/**
+ * Parses the repositories and content fingerprint that a machine appends to its OS version if the image has a mutable
+ * tag. Returns null if nothing is appended.
+ */
 export function originIn({ version }: OsRelease, reported: string | null): ImageOrigin | null {
   const start = `${version ?? ''}${ORIGIN}`
   if (reported?.startsWith(start) !== true) return null
@@ -137,8 +145,8 @@ export function originIn({ version }: OsRelease, reported: string | null): Image
 }
 
 /**
- * Whether a machine runs the image that the rollout wants. In a rollback, any image but the target counts, including an
- * image without a digest, which muster did not install. The machine must at least report its slot.
+ * Whether a machine runs the desired OS image. In a rollback, that is any image other than the one being rolled back,
+ * even one without a digest, provided that the machine reports which slot it booted.
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
@@ -148,7 +156,7 @@ export function bootsWantedImage(
   return isBack ? slot !== null && !isOne : isOne
 }
 
-/** Whether a machine can and must roll back. The rollback does not wait for other machines, even unhealthy ones. */
+/** Whether a machine still has to roll back its OS image, and reports no problem that prevents the rollback. */
 export const isToRollBack = (
   os: OsRollout,
   reported: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
@@ -166,8 +174,8 @@ export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: n
 }
 
 /**
- * Aborts a rollback that can no longer restore the datastore, because the previous image may not read the current data.
- * Once the restore has begun, the rollback must continue: only rolled-back machines can use the restored data.
+ * Aborts an OS rollback whose planned datastore restore has become impossible, because the previous image may be unable
+ * to read the current data. A rollback whose restore has already begun is left unchanged.
  */
 export const withoutRestore = (os: OsRollout | null, reason: string): OsRollout | null =>
   os?.restore?.isBegun === false ? { ...os, state: 'aborted', reason, restore: null } : os
@@ -184,7 +192,7 @@ export const osBreakText = (plan: Plan): string =>
     .map(({ attempt }) => `\`muster lock break ${attempt}\``)
     .join(' and ')
 
-/** The format levels that the muster versions in the inactive slots are known to support. */
+/** The highest data format levels that the muster releases in the inactive OS slots are known to support. */
 export const slotLevelsSchema = z.object({
   /** The format level of the slot that a fallback or rollback would boot. */
   fallback: levelSchema,
@@ -204,18 +212,18 @@ export interface OsFacts {
   /** The number of the rollout whose image is verified and in the inactive slot, or is already running. */
   readonly staged: number | null
   readonly isReversible: boolean
-  /** Absent if the slots cannot be read. */
+  /** The format levels that muster in the inactive OS slots supports. Absent if the slots cannot be read. */
   readonly levels?: SlotLevels
   /** The progress of the image download, updated in coarse steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** Whether the maintenance window is open, by this machine's clock. */
   readonly isOpen: boolean
-  /** The attempt for which the image is set to boot next and the node is drained. */
+  /** The number of the rollout step for which the node is drained and the new image is selected for the next boot. */
   readonly drained: number | null
-  /** The attempt whose image boots next, even after a power cut. */
+  /** The number of the rollout step whose image is selected for the next boot, even if a power cut causes that boot. */
   readonly armed: number | null
   readonly armedVersion: string | null
-  /** The attempt whose image is running in a trial boot, and is not confirmed yet. */
+  /** The number of the rollout step whose image is running in a trial boot, and has not been made permanent yet. */
   readonly trial: number | null
   /** True if muster ordered the reboot into the new image, false if a power cut caused it. */
   readonly isOrdered: boolean
@@ -234,7 +242,7 @@ export const rebootResultSchema = z.strictObject({
   attempt: countSchema,
   /** The number of the rollout. */
   number: countSchema,
-  /** The digest of the confirmed image. */
+  /** The digest of the OS image that the machine runs after the reboot. */
   digest: imageIdSchema.nullable(),
   /** Why the machine fell back to the previous image, or null on success. */
   fault: z.string().min(1).max(400).nullable(),
@@ -269,15 +277,18 @@ export interface OsOrder {
   readonly window: string | null
   readonly step:
     | { readonly kind: 'wait' }
-    /** Undo an unfinished step (cordon, next-boot image), then fetch, verify and write the image to the slot. */
+    /**
+     * Uncordon the node and cancel any pending trial boot. Then download, verify and write the image to the inactive
+     * slot.
+     */
     | { readonly kind: 'stage' }
     /** Only undo an unfinished rollout step: remove muster's cordon, and cancel the trial boot. */
     | { readonly kind: 'rest' }
     /** Select the target image for one trial boot, then drain the node. */
     | { readonly kind: 'drain'; readonly attempt: number }
-    /** Cancel the trial boot, so that the attempt fails before the reboot. */
+    /** Cancel the pending boot of the new image, and report this rollout step as failed without rebooting. */
     | { readonly kind: 'refuse'; readonly attempt: number; readonly reason: string }
-    /** Reboot into the selected image. This order is never repeated after the machine has rebooted. */
+    /** Reboot into the selected image. This instruction is never repeated after the machine has rebooted. */
     | { readonly kind: 'reboot'; readonly attempt: number }
     | { readonly kind: 'confirm'; readonly attempt: number }
     /** Select the previous image for the next boot, but do not reboot now. */

@@ -33,7 +33,9 @@ import { settingsRolloutSchema } from './settings-rollout.ts'
 
 export const HISTORY_MAX = 64
 
-/** How many commands the plan remembers, each for `COMMAND_WINDOW` indexes. Further commands have to wait. */
+/**
+ * How many unexpired command IDs the cluster state stores to detect replays. While the list is full, new commands wait.
+ */
 export const COMMANDS_MAX = 64
 
 export const stageSchema = z.enum([
@@ -47,10 +49,13 @@ export const stageSchema = z.enum([
   'leaving',
 ])
 
-/** The disruptive operations that a node performs only with the disruption lock and a majority's permit. */
+/** The operations that a node performs only with the disruption lock and the approval of a majority of servers. */
 export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
 
-/** A random factory reset ID. A machine erases its data only if its removal has the ID it was given (rule 8). */
+/**
+ * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the
+ * cluster carries the same ID (rule 8).
+ */
 export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
 const lockSchema = z.discriminatedUnion('kind', [
@@ -79,11 +84,14 @@ const lockSchema = z.discriminatedUnion('kind', [
 ])
 export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
-/** Returns a lock kind's display name. Users would misread `upgrade` and `reset` as OS upgrade and data erasure. */
+/**
+ * Returns the display name of a disruption lock's kind. `upgrade` and `reset` are renamed, because users would mistake
+ * them for an OS upgrade and for erasing data.
+ */
 export const lockWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
 
-/** Returns a stage's display name. The status document and `--wait` use the internal name. */
+/** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */
 export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
   stage === 'distributing' ? 'starting' : stage
 
@@ -100,11 +108,13 @@ const departedSchema = z.strictObject({
   why: z.enum(['removed', 'dead', 'replaced', 'revoked']),
   /** The node was a server, and so knows the servers' secrets. */
   server: z.boolean(),
-  /** The generation of the agents' secret that the node knows. */
+  /**
+   * The number of token rotations before the node left, which shows whether the secrets that it knows are still valid.
+   */
   generation: countSchema,
   /** The node that takes over this node's name once the removal is complete. */
   successor: nodeIdSchema.nullable(),
-  /** The successor's previous name, which is never assigned again. */
+  /** The former name of the machine that took over this node's name. That former name is never assigned again. */
   freed: z.string().max(63).nullable(),
   /** Set if the node was removed for a factory reset. */
   reset: resetMarkSchema.optional(),
@@ -117,7 +127,7 @@ const datastoreSchema = z.strictObject({
   /** Counts the attempts to initialise or rebuild the datastore. 0 before the first attempt. */
   epoch: countSchema,
   initialiser: nodeIdSchema.nullable(),
-  /** The epoch in which the datastore was created, or 0. A new cluster generation keeps this value. */
+  /** The number (`epoch`) of the attempt that created the datastore, or 0. `muster recover` does not change it. */
   made: countSchema,
   /** The datastore's own cluster ID, which is fixed within a cluster generation. */
   clusterId: z.string().max(64).nullable(),
@@ -171,7 +181,7 @@ export const planSchema = z.strictObject({
   /** The disruption lock, which allows one disruptive operation at a time. Null while the lock is free. */
   act: lockSchema.nullable(),
   datastore: datastoreSchema,
-  /** The generation of the agents' secret, which each token rotation increments. */
+  /** Counts the token rotations. Each rotation creates a new secret for the agents. */
   agentGeneration: countSchema,
   rollout: settingsRolloutSchema.nullable(),
   /** The current or most recent OS image rollout. */
@@ -187,7 +197,7 @@ export type Plan = z.infer<typeof planSchema>
 /** Returns the cluster settings in the current format, whatever the plan's format level. */
 export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
-/** Returns the epoch in which the datastore was created, or is being created. */
+/** Returns the number (`epoch`) of the attempt that created the datastore, or that is creating it now. */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
   clusterId === null && remains === null ? epoch : made
 
@@ -303,7 +313,10 @@ export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
 }
 export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =>
   plan.departed.find((left) => left.id === id)
-/** Returns revoked nodes whose secrets are still valid. The server secret of plain etcd is never rotated. */
+/**
+ * Returns the revoked nodes that still know valid secrets. In a cluster that runs only etcd, that includes every
+ * revoked server, because the servers' secret is never rotated there.
+ */
 export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
   plan.departed.filter(
     ({ why, server, generation }) =>
@@ -335,7 +348,7 @@ export function signersOf(
   return signers
 }
 
-/** The trusted first plan of a cluster generation, from the genesis or from a manual recovery (generation.ts). */
+/** The trusted starting point for verifying cluster state: the first state after bootstrap or a recovery. */
 export interface GenerationRoot {
   readonly id: Digest
   readonly first: CertifiedPlan

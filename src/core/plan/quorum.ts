@@ -21,7 +21,7 @@ export interface QuorumMember {
   readonly isWell: boolean
 }
 
-/** The two groups that must keep a healthy majority. A group that is null is not checked. */
+/** The members of muster's own quorum and of etcd. Each group must keep a healthy majority, unless it is null. */
 export interface QuorumView {
   readonly voters: readonly QuorumMember[] | null
   readonly datastore: readonly QuorumMember[] | null
@@ -34,7 +34,10 @@ export interface QuorumLack {
   readonly unwell: readonly string[]
 }
 
-/** Returns the quorum that is lost without this server. A permanent removal needs a majority before and after. */
+/**
+ * Returns which quorum would be lost if this server went down, or null. A permanent removal needs a healthy majority of
+ * both the current and the remaining members.
+ */
 export function quorumLackWithout(name: string, view: QuorumView, isPermanent = false): QuorumLack | null {
   return (
     lackAmong('servers', name, view.voters, isPermanent) ??

@@ -35,8 +35,8 @@ export function revisionsInUse(plan: Plan): Revision[] {
 }
 
 /**
- * Returns the settings revision that a node should run. A server that has not joined the datastore gets the newest,
- * which may fix its join (but see settings-to-join.ts). An agent must not be newer than a server.
+ * Returns the settings revision that a node should run. A server that has not joined the datastore gets the newest, in
+ * case the old settings are why it cannot join. Any other node keeps its revision until the rollout reaches it.
  */
 export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
@@ -71,7 +71,7 @@ export function asksForDowntime(plan: Plan): string | null {
 }
 
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
-  // An external datastore keeps running, and so does the other server's API.
+  // With an external datastore and two servers, one server's API stays available while the other restarts.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
   return tooFewServers(members.length, cost)
@@ -142,8 +142,8 @@ function versionError(plan: Plan, wanted: string): string | null {
 }
 
 /**
- * Checks the version skew for settings without a version, where machines run their preinstalled binary. If that is 1.30
- * and a rollout of 1.31 is unfinished, 1.32 must wait, because some machines may still run 1.30.
+ * Rejects an upgrade that may skip a minor version on machines that still run their preinstalled binary. For example,
+ * while a rollout of 1.31 is unfinished, 1.32 must wait because some machines may still run 1.30.
  */
 function unnamedError(plan: Plan, revision: number, wanted: string): string | null {
   const next = newestSettings(plan)?.settings.version ?? null

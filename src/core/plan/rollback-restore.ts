@@ -1,7 +1,7 @@
 /**
- * Decides which servers stay out of the datastore during a rollback that restores the pre-rollout snapshot and loses
- * later writes. An older version must never run on newer data, or the reverse. So the server with the snapshot rolls
- * back while the others keep serving, and rebuilds the datastore. Then each other server rolls back and joins.
+ * Coordinates an OS rollback that also restores the datastore snapshot from before the rollout. Old Kubernetes must
+ * never run on new data, or the reverse. The server that stores the snapshot therefore rolls back first and restores
+ * it. Each other server then keeps Kubernetes stopped until it has rolled back too, and can join.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -10,8 +10,8 @@ import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
 /**
- * Whether a server still runs the newer image after the restore began. Members of the restored datastore have rolled
- * back even if `moved` does not list them, because repeating the rollback clears that list.
+ * Whether a server has yet to roll back its OS after the datastore restore began. A member of the restored datastore
+ * has already rolled back, even if a repeated rollback command has cleared it from `moved`.
  */
 export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
   isToFollow(plan, id) && !plan.datastore.members.includes(id)
@@ -19,7 +19,10 @@ export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
 const isToFollow = (plan: Plan, id: NodeId): boolean =>
   plan.os?.restore?.isBegun === true && isServer(plan, id) && !plan.os.moved.includes(id)
 
-/** Whether a server may go down only with a healthy datastore. Servers outside a restored datastore are exempt. */
+/**
+ * Whether the datastore must be healthy before this server may reboot. That is not required of a server that has to
+ * roll back its OS before it can join a restored datastore.
+ */
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
 
@@ -29,16 +32,16 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
   const rolloutStep = osRolloutStepOf(plan, id)
-  // The server may have rolled back before an operator repeated the rollback command.
+  // Check the booted image, because repeating the rollback command clears the list of machines that have rolled back.
   if (rolloutStep === null && !os.moved.includes(id))
     return facts !== null && bootsWantedImage(os, facts.booted)
-  // An unknown image, like the older image, may be unable to read the current datastore.
+  // Keep Kubernetes stopped on the older OS image or an unknown one, because it may be unable to read the current data.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
-  // Disable the distribution before the reboot, or it would start at boot before muster can prevent that.
+  // Disable Kubernetes before the reboot, or the older version would start at boot before muster can prevent that.
   return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)
 }
 
-/** Returns the server with the snapshot, which must roll back first. Null if any server may go first. */
+/** Returns the server with the datastore snapshot, which must roll back first. Null if any server may go first. */
 export const firstToRollBack = ({ restore }: OsRollout): NodeId | null =>
   restore === null || restore.isBegun ? null : restore.node
 

@@ -1,4 +1,4 @@
-/** Provides one view of the three kinds of rollout, which the plan stores differently. See changes/rollout.ts. */
+/** Provides one interface to the differently stored rollouts of settings, OS images and commands. */
 import type { NodeId } from '../base/ids.ts'
 import { osLeft } from './os.ts'
 import type { Plan } from './plan.ts'
@@ -99,7 +99,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
   }
 }
 
-/** Converts a rollout to its stored form. `holder` is not stored, and `left` only for a command rollout. */
+/** Converts a rollout from the common `Rollout` form back to the fields in which its kind is stored. */
 export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, 'rollout' | 'os' | 'errand'>> {
   const { kind, state, reason, acceptDowntime, isCanaryPassed, left, moved, holder, under, failed } = changed
   const { rollout, os, errand } = plan

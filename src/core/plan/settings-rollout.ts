@@ -21,9 +21,9 @@ export const settingsRolloutSchema = z.strictObject({
   /** Restart servers even if too few remain to keep the cluster available (rule 6). */
   acceptDowntime: z.boolean(),
   maxUnavailable: z.number().int().min(1).max(64),
-  /** The settings of nodes that are not in `left`, `moved` or `under`. Null once the rollout is done. */
+  /** The previous settings, which nodes run until a rollout reaches them. Null once the rollout is done. */
   before: revisionSchema.nullable(),
-  /** Revisions that some nodes may run because of an unfinished rollout or a broken disruption lock. */
+  /** Further settings revisions that some nodes may run, because a rollout or a node's update was interrupted. */
   left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(LEFT_MAX + 1),
   /** The machines that have completed their rollout step. */
   moved: nodesSchema,

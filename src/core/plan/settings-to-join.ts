@@ -14,7 +14,10 @@ export interface JoinSettings {
   readonly through: readonly NodeId[]
 }
 
-/** Returns the newest settings that a reachable member accepts, or null if all members accept the plan's newest. */
+/**
+ * Returns the newest k3s settings with which a server can join through an existing, preferably reachable, server.
+ * Returns null if every server accepts the cluster's newest settings.
+ */
 export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)
   if (plan.settings.distribution !== 'k3s' || target === null) return null
@@ -32,7 +35,10 @@ export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => bool
 const COMPARED =
   /^--?(cluster-cidr|service-cidr|cluster-dns|cluster-domain|disable|disable-cloud-controller|disable-helm-controller|disable-network-policy|secrets-encryption|secrets-encryption-provider|flannel-ipv6-masq|flannel-ip-masq-disable-random-fully|flannel-external-ip|egress-selector-mode|supervisor-metrics)(=|$)/
 
-/** Returns a key that is equal for compatible servers. It includes the version, because newer k3s compares more. */
+/**
+ * Returns a key that is equal for k3s servers that can join each other. The key includes the k3s version, because newer
+ * versions require more settings to match.
+ */
 function compatibilityKey(settings: KubernetesSettings | undefined): string {
   if (settings === undefined) return ''
   const { version, flannel, registry, server } = settings

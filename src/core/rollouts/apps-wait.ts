@@ -1,9 +1,9 @@
 /**
- * Between two turns of a rollout the leader waits until the apps have their replicas again. A machine is healthy
- * long before its pods are: without this, the next one took the last ready replica away.
+ * Makes a rollout wait after each machine until the apps have all their replicas again. A machine is healthy long
+ * before its pods are, so restarting the next machine at once could stop an app's last ready replica.
  *
- * Apps that lacked replicas when the rollout began, or when a person resumed it, do not count. Nor is anything
- * awaited while Kubernetes does not answer, because the rollout may be what mends it.
+ * Apps that already lacked replicas when the rollout began or was resumed are ignored. The rollout also does not wait
+ * for apps while the Kubernetes API is down, because the rollout may be the fix.
  */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -17,27 +17,36 @@ import type { NodeState } from '../state.ts'
 import { excusedAppsSchema } from './excused-apps.ts'
 
 export interface Lacking {
-  /** The apps and volumes that lack replicas. Null if Kubernetes does not say. */
+  /** The apps and volumes that lack replicas, or null if the Kubernetes API did not answer. */
   readonly short: readonly string[] | null
-  /** Replicas of volumes that are being copied. That may take hours, and only a resume between turns ends the wait. */
+  /**
+   * The volume replicas that are being rebuilt. A rollout waits for them without a timeout, because copying can take
+   * hours. An operator can skip the wait by pausing and resuming the rollout between two machines.
+   */
   readonly rebuilding?: readonly string[]
 }
 
-/** A leader's, for one rollout. */
+/** The leader's record of which apps one rollout is waiting for. */
 export interface AppsWait {
   readonly number: number
-  /** `next`: those of the next answer. Null for a new leader that has not received its predecessor's list. */
+  /**
+   * The apps that the rollout does not wait for. `next` means whichever apps the next query finds unready. Null on a
+   * new leader that has not received its predecessor's list.
+   */
   excused: readonly string[] | 'next' | null
-  /** From the end of one turn to the start of the next. */
+  /** The current wait between two machines' updates. Null during an update, or if the rollout is stopped. */
   gap: {
     readonly moved: number
     readonly since: Millis
-    /** Null unless an answer is due. */
+    /** When the pending query for unready apps was sent, or null if no query is pending. */
     askedAt: Millis | null
     askAt: Millis
-    /** Null until the first answer. */
+    /** The apps and volumes that still lack replicas, or null until the first query is answered. */
     short: readonly string[] | null
-    /** By the last answer. These are also awaited while there is none: a rebuild keeps the disks busy. */
+    /**
+     * The volume replicas last seen being rebuilt. The rollout waits for them even while Kubernetes does not answer,
+     * because the rebuild's disk load may be the cause.
+     */
     rebuilding: readonly string[]
   } | null
 }
@@ -55,7 +64,8 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  // A list that is unknown or too long is left out. The next leader then waits five minutes for those apps.
+  // Share the apps that each rollout ignores, for a future leader. If a list is unknown or too long to send, that
+  // leader waits up to five minutes for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )
@@ -102,7 +112,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
   for (const [kind, wait] of state.appsWaits) {
     const { gap } = wait
     if (gap?.askedAt !== at) continue
-    // During a rollback, evicted pods may land on machines that still run the broken image.
+    // An OS rollback waits only for a limited time, because evicted pods may land on machines with the broken image.
     const isRollback = kind === 'image' && planOf(state)?.os?.isBack === true
     const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_OVERDUE_MS
     const isResumed = wait.excused === 'next' && gap.moved > 0
@@ -117,7 +127,9 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
   }
 }
 
-/** After "waits for"; null if the next turn may begin. */
+/**
+ * Describes the apps that delay a rollout, as a phrase that completes "waits for …". Null if the rollout may continue.
+ */
 export function appsAwaited(state: NodeState, kind: RolloutKind): string | null {
   if (!isLeader(state)) return state.heartbeats.view.apps ?? null
   const gap = state.appsWaits.get(kind)?.gap ?? null

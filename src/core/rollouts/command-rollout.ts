@@ -23,7 +23,7 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Ignore agents that are switching images. No further agent starts while this command waits (queue.ts).
+  // Choose the next machine as if no agent were upgrading its OS. The command waits for those agents below.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null

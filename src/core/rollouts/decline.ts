@@ -1,8 +1,7 @@
 /**
- * Lets a machine decline a rollout step that it has not started, in a signed statement. A healthy server declines if it
- * gets no permits, because others need the disruption lock. Any machine declines outside its maintenance window or
- * after an abort. A timeout alone never releases the lock (rule 6): the holder first persists that it will not go down
- * for this attempt.
+ * Lets a machine give up (decline) a rollout step that it has not started. A healthy server does so if the other
+ * servers do not approve its restart, to free the disruption lock. Any machine does so outside its maintenance window
+ * or after an abort. Before it signs the statement, the machine records on disk that it will not go down (rule 6).
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -42,7 +41,7 @@ export function tickDecline(step: Step): void {
     acts.waitsSince = null
     log(step, 'warn', 'act.declined', { act: act.kind, attempt })
   }
-  // Wait until the trial boot is cancelled (os-rollout-step.ts), or a power cut would boot the image without a lock.
+  // Give up the lock only once the new OS image is no longer selected for the next boot, or a power cut would boot it.
   if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
     acts.result ??= {
       kind: 'declined',
@@ -50,7 +49,10 @@ export function tickDecline(step: Step): void {
     }
 }
 
-/** Represents an agent's rollout step as a disruption lock, so that it can be declined in the same way. */
+/**
+ * Represents an agent's rollout step as a disruption lock, so that agents and servers can give up a step in the same
+ * way.
+ */
 function agentStepAsLock({ id }: NodeState, plan: Plan): OwnLock | null {
   const rolloutStep = osRolloutStepOf(plan, id)
   return rolloutStep === null ? null : { kind: 'reboot', node: id, attempt: rolloutStep.attempt }
@@ -60,7 +62,8 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server that already runs the new settings must not decline, or the plan would record it as unchanged.
+  // A server that already runs the new settings must finish its step, or it would be recorded as running the old
+  // settings.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }
@@ -68,7 +71,7 @@ function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): a
 const worksAsBefore = (state: NodeState, { kind }: TakesDown): boolean =>
   kind === 'upgrade' ? isDistributed(state) : state.os.wellSince !== null
 
-/** Whether the lock holder is blocked by missing permits or a stopped rollout. Preparing does not count. */
+/** Whether the lock holder is waiting for the other servers' approval, or for a stopped rollout to resume. */
 function isKeptWaiting(state: NodeState, plan: Plan, act: TakesDown): boolean {
   const { asking, permitted } = state.acts
   if (permitted === act.attempt) return false

@@ -1,4 +1,7 @@
-/** Runs on the disruption lock holder: requests permits, and signs the result of datastore and settings changes. */
+/**
+ * Runs on the holder of the disruption lock. Asks the servers to approve its operation, and signs the result of a
+ * datastore or settings change.
+ */
 
 import type { Millis } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
@@ -30,7 +33,8 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A server that applied the settings before its daemon restarted needs no new permit to report the result.
+  // A server that applied the settings before its daemon restarted can report success without asking for approval
+  // again.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)
@@ -40,7 +44,7 @@ export function tickHeldLock(step: Step): void {
 }
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
-  // A machine that is shutting down must not reboot instead.
+  // Request nothing during a cluster shutdown, because the machine might then reboot instead of powering off.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)
@@ -48,7 +52,9 @@ function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): Lo
   return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
 }
 
-/** Whether the server has the binary, and for a rollout's first step the datastore snapshot, so it may go down. */
+/**
+ * Whether the server has downloaded the k3s or k0s files that it needs, and has taken any required datastore snapshot.
+ */
 function isPrepared(state: NodeState, plan: Plan, act: OwnLock): boolean {
   const { prepared, snapshot } = state.distribution
   if (!isKubernetes(plan.settings.distribution)) return true

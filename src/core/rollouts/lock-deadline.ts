@@ -16,8 +16,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     state.acts.heldSince = null
     return
   }
-  // A lock that takes a server down never times out (rule 6). Nor does a rebuild: in a new cluster generation, an
-  // operator chooses which server's data to use.
+  // Only creating and joining the datastore can time out. Releasing the lock of a server that may be down is unsafe
+  // (rule 6), and after a failed datastore rebuild an operator must decide whether to use another server's data.
   if (act.kind !== 'initialise' && act.kind !== 'join') return
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {

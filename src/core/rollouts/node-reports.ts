@@ -37,7 +37,7 @@ export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
   return stage === undefined ? 'it has just begun' : stageWord(stage)
 }
 
-/** Whether a rollout should wait for this node, which may be able to go soon even if it has not reported yet. */
+/** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */
 export const isAwaited = ({ state, now }: StateAt, id: NodeId): boolean =>
   isReporting(state, id, now) && state.heartbeats.view.nodes.get(id)?.stage !== 'blocked'
 

@@ -1,6 +1,6 @@
 /**
- * Schedules an OS image rollout. A machine's step starts only once the image is staged there. The disruption lock never
- * times out: an unreachable holder halts the rollout, and an operator decides what to do.
+ * Schedules an OS image rollout. A machine's step starts only once the image is in its inactive slot. The disruption
+ * lock never times out: an unreachable holder halts the rollout, and an operator decides what to do.
  */
 
 import { compareText, type NodeId } from '../base/ids.ts'
@@ -26,7 +26,7 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-/** Starts the next step of the image rollout. Returns null, because no lower-priority work exists to block. */
+/** Starts the next step of the OS rollout. Always returns null, because this is the last entry in `PRIORITIES`. */
 export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
@@ -82,9 +82,9 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   const { isCanaryPassed, left } = rollout
   const hasFallen = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
   const lacks = lacksFor(view, plan, os)
-  // Agents do not wait for a server that is off.
+  // Leave out servers that are powered off, so that they do not delay the upgrade of the agents.
   const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
-  // Prefer agents as canaries, because their failure costs least. Wait for a healthy agent that is still staging.
+  // Prefer agents as canaries, even those still downloading the image, because a failed agent costs less than a server.
   const isCanary = (id: NodeId): boolean =>
     !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
@@ -100,7 +100,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     // These machines may already run the image, after a fresh installation or a manual upgrade.
     unasked: waiting.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
-    // The machine may have fallen back, and be unhealthy with the old image, too.
+    // Also treat a fallback as an error, because a machine that stays unhealthy on its old image never sends a result.
     errorOf: (id) => {
       const reported = osReportOf(view, plan, id)
       const fallback = reported?.fallback ?? null
@@ -149,7 +149,8 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
-    // A trial image from a cancelled step is kept if it becomes healthy. Otherwise a new step rolls it back.
+    // A healthy machine that is still test-booting an image from a cancelled upgrade keeps that image, so do not reboot
+    // it.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'

@@ -1,6 +1,6 @@
 /**
- * Chooses the leader's next operation by {@link PRIORITIES}, because all changes to servers share one disruption lock.
- * Removals and guarded commands take the lock elsewhere; their entries here only block lower priorities.
+ * Chooses the leader's next operation by {@link PRIORITIES}, because only one can hold the disruption lock at a time.
+ * Server removals and `muster run` are started elsewhere, and are listed only so that less urgent work waits for them.
  */
 
 import type { Step } from '../base/step.ts'
@@ -22,11 +22,15 @@ import { forgetRolloutSteps } from './rollout-steps.ts'
 import { nextSettings } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
-/** Each function proposes its pending work and describes it (to follow "waits for"), which blocks those below. */
+/**
+ * The leader's operations, most urgent first. A function that has work to do returns a description of it, and the
+ * functions after it are then skipped.
+ */
 const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // The etcd heartbeat comes first, because changing it before the datastore starts needs no restart.
   adaptEtcdHeartbeat,
-  // Without a datastore no node becomes healthy, so no other operation could release the lock.
+  // Create the datastore early, because other operations finish only when their node is healthy, which needs a
+  // datastore.
   beginDatastore,
   // Until lost servers are replaced, no server can join the datastore or safely go down.
   serversChange,
@@ -35,7 +39,7 @@ const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // Guarded commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
-  // Settings come before images: they were written for the running version, which a new image may change.
+  // Settings come before OS images, because they were written for the Kubernetes version that a new image may replace.
   nextSettings,
   nextImage,
 ]

@@ -22,7 +22,7 @@ export function rollbackError(view: StateAt, plan: Plan): { fault: string; hint:
   if (os === null || former === null) return null
   const errors = servingVersions(view, plan).map((version) => stepError(version, former))
   const [error = null] = errors
-  // A server that still runs the older version proves that it reads the data.
+  // Allow the rollback if any server still runs the older version, which proves that this version can read the data.
   if (error === null || errors.includes(null)) return null
   return {
     fault: `the previous image may not be able to read the datastore: ${error}`,

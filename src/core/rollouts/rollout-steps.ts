@@ -26,7 +26,7 @@ export interface RolloutStrategy {
   /** The servers that must be updated before the leader. */
   readonly servers: readonly NodeId[]
   readonly lacks: (id: NodeId) => string | null
-  /** The agents whose rollout step is in progress and can be evaluated now. */
+  /** The agents that are being updated, and that the leader should now check for success or failure. */
   readonly under: readonly NodeId[]
   /** The machines that may turn out to be up to date without a rollout step. */
   readonly unasked: readonly NodeId[]
@@ -129,7 +129,7 @@ function unfinishedText(view: StateAt, plan: Plan, id: NodeId): string {
   return `the command is still running, or the machine ${reboot}is not healthy`
 }
 
-/** A machine that cannot even prepare halts the rollout before any machine changes. */
+/** Halts the rollout if a machine that is still waiting has a persistent error, such as a failed download. */
 export const haltForUnprepared = (step: Step, plan: Plan, strategy: RolloutStrategy): boolean =>
   strategy.rollout.left.some((id) => haltIfFaulty(step, plan, strategy, id))
 

@@ -1,4 +1,4 @@
-/** Decides when the host runs the serving checks (serving/state.ts). */
+/** Decides when to check that this machine can run and expose pods: before and after each change (serving/state.ts). */
 import type { Step } from '../base/step.ts'
 import { planOf } from '../consensus/voters.ts'
 import { commandRolloutStep, guardedCommandDecision, isOver } from '../guarded-commands/phase.ts'
@@ -9,7 +9,9 @@ import { revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
 import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
-/** `baselineMs` is below DECLINE_MS, after which a command that is still waiting releases the disruption lock. */
+/**
+ * The checks before a change (`baselineMs`) must end within DECLINE_MS, or a waiting command would give up its lock.
+ */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
 
@@ -24,7 +26,10 @@ export function tickServingOrder({ state, effects }: Step): void {
   effects.push({ kind: 'serving', order })
 }
 
-/** A rollback has no trial, so it is never checked. Its baseline tells the drain whether the machine is broken. */
+/**
+ * Schedules the pod checks around an OS image change. A rollback runs them only beforehand, so that the drain knows
+ * whether the machine is already broken.
+ */
 function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
   const { os } = plan
   const attempt = facts?.trial ?? osRolloutStepOf(plan, id)?.attempt
@@ -40,7 +45,10 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
   }
 }
 
-/** A resumed rollout keeps its baseline. Otherwise the damage of the first run would count as normal. */
+/**
+ * Schedules the pod checks around a `muster run` command. A resumed rollout compares with the results from before the
+ * command's first run, so that damage from that run does not count as normal.
+ */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)
   if (act?.kind !== 'run') return null
@@ -61,7 +69,7 @@ function forSettings(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)
   const hasLock = act?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
-  // Pods cannot reach other machines until all machines use the same flannel backend.
+  // Skip the checks while the flannel backend is changing, because pods cannot reach machines with a different backend.
   if (new Set(revisionsInUse(plan).map(({ settings }) => settings.flannel)).size > 1) return null
   const revision = revisionOf(plan)
   return {

@@ -26,8 +26,8 @@ const DOWNGRADE_HINT =
   'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
 
 /**
- * Returns the preinstalled version that settings without a version would revert to. It is known only while some
- * machines have not been upgraded yet. Otherwise each machine rejects an older minor version by itself.
+ * Returns the version of the preinstalled binary, which machines would run if the version were removed from the
+ * settings. Returns null if that is not requested, or if no machine still runs that binary and can report its version.
  */
 function preinstalledVersion(
   { state }: StateAt,
@@ -55,7 +55,8 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
         hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
       }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
-    // A server that is off will come back with its last version.
+    // If a server is unreachable, check the version that it was assigned, because it will run that version when it
+    // returns.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
     if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }

@@ -59,7 +59,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
         ? 'is downloading what the new settings need'
         : null
     },
-    // During a reboot into another image, health says nothing about these settings.
+    // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
     under: under.filter((id) => osRolloutStepOf(plan, id) === null),
     unasked: [],
     patienceMs: UPGRADE_DEADLINE_MS,

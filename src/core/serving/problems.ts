@@ -3,7 +3,10 @@ import type { NodeState } from '../state.ts'
 import { servingFailure } from './state.ts'
 import { SKIP_ANNOTATION } from './verdict.ts'
 
-/** While the serving checks of a rollout are pending, the rollout reports the failure instead. */
+/**
+ * Reports that the Ingress does not answer through this server. Nothing is reported while the checks after a change to
+ * this machine have yet to pass, because the rollout then shows the failure.
+ */
 export function entryPointProblems(state: NodeState): HostProblem[] {
   const failure = state.serving.entryPointFailure
   if (failure === null || servingFailure(state) !== null) return []

@@ -1,5 +1,5 @@
 /**
- * Serving checks show that a machine can run and expose pods (rule 17). In a machine's rollout step the host runs
+ * Serving checks show that a machine can run and expose pods (rule 17). In a machine's rollout step the host layer runs
  * them twice: before the change, which gives the baseline, and after it. rollouts/serving-order.ts decides when, and
  * verdict.ts compares the results.
  */
@@ -7,16 +7,22 @@ import * as z from 'zod'
 import type { NodeState } from '../state.ts'
 
 export interface ServingOrder {
-  /** Identifies the change. The host stores the baseline under this key. */
+  /** Identifies the upgrade, settings change or command. The check results from before it are stored under this key. */
   readonly change: string
   readonly phase: 'before' | 'after'
-  /** True for a new image. Any other change may be a repair, which an unknown or unsaved baseline must not block. */
+  /**
+   * True for a new OS image. Other changes may be repairs, so they proceed even if the check results from before the
+   * change are unknown or cannot be saved.
+   */
   readonly isTrial: boolean
-  /** The revision of the settings. A result for another revision does not count. */
+  /** The revision of the Kubernetes settings to check. Check results for another revision are ignored. */
   readonly revision: number
-  /** The host records a baseline after this time at the latest, so a broken machine can still be repaired. */
+  /**
+   * The time limit for the checks before the change, so that failing checks cannot block the repair of a broken
+   * machine.
+   */
   readonly baselineMs: number
-  /** How long the checks may fail after the change. */
+  /** How long the machine has to pass the checks after the change. */
   readonly deadlineMs: number
 }
 
@@ -31,15 +37,17 @@ export interface ServingResult {
 export type ServingEvent =
   | { readonly kind: 'serving.baseline'; readonly change: string }
   | { readonly kind: 'serving.result'; readonly order: ServingOrder; readonly result: ServingResult }
-  /** From the continuous check. `failure` is null if the Ingress answers through this server, or that is unknown. */
+  /**
+   * The result of the periodic check that the Ingress answers through this server. `failure` is null unless it failed.
+   */
   | { readonly kind: 'serving.entry-point'; readonly failure: string | null }
 
 export interface ServingState {
   readonly isEnabled: boolean
   order: ServingOrder | null
-  /** The change for which the host has a baseline. */
+  /** The ID of the change for which the baseline (the check results from before the change) has been recorded. */
   baseline: string | null
-  /** The result for the current order, or for the last one while there is none. */
+  /** The result of the current checks, or of the most recent ones if none are running. */
   result: ServingResult | null
   entryPointFailure: string | null
 }
@@ -61,13 +69,18 @@ export function takeServingEvent({ serving }: NodeState, event: ServingEvent): v
   else if (isSameOrder(event.order, serving.order)) serving.result = event.result
 }
 
-/** The machine must not be drained or changed while this is true. */
+/**
+ * Whether the checks that precede a change are unfinished. Until they finish, the machine must not be drained or
+ * changed.
+ */
 export const awaitsBaseline = ({ serving: { order, baseline } }: NodeState): boolean =>
   order?.phase === 'before' && baseline !== order.change
 
 const TEXT_MAX = 340
 
-/** Why the changed machine has not passed yet. Null if it has, or if nothing was changed. */
+/**
+ * Returns why the machine has not yet passed its pod checks after a change. Null if it has, or if nothing was changed.
+ */
 export function servingFailure({ serving: { order, result } }: NodeState): string | null {
   if (order?.phase !== 'after') return null
   return result === null
@@ -78,11 +91,11 @@ export function servingFailure({ serving: { order, result } }: NodeState): strin
 export const overdueServingFailure = (state: NodeState): string | null =>
   state.serving.result?.isOverdue === true ? servingFailure(state) : null
 
-/** What the other machines learn through the leader. */
+/** The state of a machine's checks that it can run and expose pods. The leader forwards it to the other machines. */
 export const servingReportSchema = z.object({
   /** What the machine's rollout step is waiting for. */
   waiting: z.string().max(TEXT_MAX).optional(),
-  /** The check that still failed at the deadline of the machine's last change, with its cause. */
+  /** The check that did not pass in time after the machine's last upgrade or other change, and why it failed. */
   failed: z.string().max(TEXT_MAX).optional(),
   skipped: z.string().max(TEXT_MAX).optional(),
   isEntryPointDown: z.literal(true).optional(),

@@ -1,15 +1,15 @@
-/** Compares the serving checks after a change with their baseline. Only what worked before has to work again. */
+/** Compares a machine's pod and network checks before and after a change. Only what worked before has to work again. */
 import * as z from 'zod'
 import type { ServingResult } from './state.ts'
 
-/** Causes come before their effects, because only the first failure is reported. */
+/** The checks, most basic first, because only the first failure is reported and it should be the root cause. */
 export const CHECKS = ['pod', 'service', 'cross-node', 'dns', 'ingress', 'lan', 'workloads'] as const
 export type Check = (typeof CHECKS)[number]
 
-/** These need the test pod. */
+/** The checks that need a running test pod on the machine. */
 export const POD_CHECKS: readonly Check[] = ['pod', 'service', 'cross-node', 'dns']
 
-/** The Node annotation in which the owner lists checks to skip, separated by commas, or `all`. */
+/** The Node annotation in which an operator lists checks to skip, separated by commas, or `all`. */
 export const SKIP_ANNOTATION = 'muster.dev/skip-checks'
 
 export const isWaived = (annotation: string, check: Check): boolean =>
@@ -33,7 +33,10 @@ export const unknown = (reason: string): Outcome => ({ state: 'unknown', reason 
 export const mapChecks = (outcomeOf: (check: Check) => Outcome): Outcomes =>
   Object.fromEntries(CHECKS.map((check) => [check, outcomeOf(check)])) as Outcomes
 
-/** The previous image's muster writes the baseline, so it may name more or fewer checks than this release has. */
+/**
+ * The check results from before a change. Any check names are accepted, because after an OS upgrade the results come
+ * from the muster release in the previous image.
+ */
 export const baselineSchema = z.object({
   change: z.string(),
   image: z.string().nullable(),
@@ -46,8 +49,9 @@ export const outcomeBefore = (baseline: Baseline | null, check: Check): Outcome 
   baseline?.outcomes[check] ?? unknown('no baseline was recorded')
 
 /**
- * A check whose earlier result is unknown has to pass, because its failure may be new.
- * @param optional the checks that remain unknown instead
+ * Compares check results with those from before the change. A check whose earlier result is unknown must pass, because
+ * its failure may be new.
+ * @param optional the checks that are reported as unknown instead of failed in that case
  */
 export const compare = (
   baseline: Baseline | null,
@@ -81,27 +85,32 @@ export function summarize(outcomes: Outcomes): Omit<ServingResult, 'isOverdue'> 
   }
 }
 
-/** A long-running pod that is on this machine, or that no machine has been found for. */
+/** A long-running pod that is either on this machine or not scheduled yet. */
 export const workloadPodSchema = z.object({
-  /** The namespace and name of its controller, or of the pod itself. */
+  /** The namespace and name of the pod's controller, or of the pod itself if it has none. */
   owner: z.string().max(600),
   isScheduled: z.boolean(),
   isReady: z.boolean(),
   /** The ID of one running container. */
   container: z.string().max(128).nullable(),
-  /** From the start of its containers to their readiness, by the kubelet's clock. */
+  /** The time from the start of the pod's containers until they were ready, by the kubelet's clock. */
   startupMs: z.number(),
   reason: z.string().max(300),
 })
 export type WorkloadPod = z.infer<typeof workloadPodSchema>
 
-/** After a boot Kubernetes still reports the previous boot's pods as ready. Only a container with a process counts. */
+/**
+ * Marks a pod as not ready if its container is not running, because Kubernetes reports outdated readiness after a boot.
+ */
 export const withoutStaleStatus = (pod: WorkloadPod, running: ReadonlyMap<string, unknown>): WorkloadPod =>
   pod.container === null || running.has(pod.container)
     ? pod
     : { ...pod, isReady: false, container: null, reason: 'its container is not running' }
 
-/** The workloads that have to come back. One that needed over half of the deadline to start only has to run. */
+/**
+ * Returns the workloads that are ready now, and so must be ready again after a change. A workload that took more than
+ * half of `deadlineMs` to start is marked as slow, and only has to be running again.
+ */
 export function readyWorkloads(pods: readonly WorkloadPod[], deadlineMs: number): Baseline['workloads'] {
   return [...new Set(pods.map(({ owner }) => owner))].flatMap((owner) => {
     const own = pods.filter((pod) => pod.owner === owner)
@@ -111,8 +120,8 @@ export function readyWorkloads(pods: readonly WorkloadPod[], deadlineMs: number)
 }
 
 /**
- * A workload that was deleted, or has moved to another machine, has no pod in `pods` and is not awaited.
- * @param workloads null if it is unknown which were ready, so that all are awaited
+ * Returns the pods that have not recovered after a change. Workloads that were deleted or moved away are ignored.
+ * @param workloads those that were ready before the change, or null if unknown, in which case all pods must be ready
  */
 export const awaitedPods = (
   workloads: Baseline['workloads'] | null,

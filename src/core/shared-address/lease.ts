@@ -37,9 +37,9 @@ import type { NodeState } from '../state.ts'
 const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
   voteOutcome(jointConfigOf(state), ids) === 'won'
 
-/** The lowest fitness, for a server that is going down. Fitter servers get the shared address first. */
+/** The lowest priority for holding the virtual IP, for a server that is about to go down. */
 const GOES_DOWN = 0
-/** The fitness of a server whose Kubernetes is unhealthy. It is a last resort, since apps may still respond. */
+/** The priority for holding the virtual IP of a server that is up but unhealthy. Its apps may still respond. */
 const IS_UP = 1
 const IS_HEALTHY = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
@@ -50,7 +50,7 @@ interface AddressPromise {
   readonly run: string
   readonly asked: number
   readonly fitness: Fitness
-  /** Since when the requesting server has reported this fitness. */
+  /** Since when the requesting server has reported its current health level (`fitness`). */
   readonly since: Millis
 }
 
@@ -63,19 +63,19 @@ export interface AddressState {
   readonly granted: Map<NodeId, Millis>
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
-  /** When this node last requested the lease. Answers to requests sent at or before `void` are ignored. */
+  /** When this node last requested the lease on the virtual IP. */
   askedAt: Millis
   askedAs: Fitness
   void: Millis
   /** The earliest time for the next lease request. Renewals are exempt. */
   askAt: Millis
-  /** The number of the pending host order that removes the address, or null if none is pending. */
+  /** The number of the unconfirmed request to remove the virtual IP from this machine, or null if there is none. */
   dropping: number | null
   /** When Kubernetes or etcd on this machine was last healthy. */
   wellAt: Millis | null
   /** Whether the daemon is stopping. */
   leaves: boolean
-  /** Wall clock minus monotonic clock at the last request (`hasSlept`). */
+  /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
   wallOffsetMs: number
   /** The last known lease holder, or null once that server has released the address. */
   holder: { readonly id: NodeId; readonly at: Millis } | null
@@ -142,7 +142,10 @@ function mayHold(state: NodeState): boolean {
 /** The kinds of disruption lock under which Kubernetes or the whole machine goes down. */
 const TAKES_DOWN: ReadonlySet<string> = new Set(['upgrade', 'reboot', 'run'])
 
-/** Whether this server may go down at any moment, because it has permits or its guarded command has started. */
+/**
+ * Whether this server may go down at any moment: its restart has been approved, or its `muster run` command has
+ * started.
+ */
 function isGoingDown(state: NodeState): boolean {
   const [plan, act] = [planOf(state), ownLock(state)]
   if (plan === null || act === null || !TAKES_DOWN.has(act.kind)) return false
@@ -180,7 +183,7 @@ const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 
 /** The delay between the lease requests of successive servers, so that they rarely compete. */
 const STAGGER_MS = 200
-/** A margin that allows for the voters' reservations expiring at slightly different times. */
+/** A margin before requesting the lease, because each server sees the old one expire at a slightly different time. */
 const SPREAD_MS = 50
 /** The delay before retrying a failed lease request. Up to the same amount of jitter is added. */
 const RETRY_MS = 300
@@ -328,7 +331,7 @@ function drop(step: Step, why: string): void {
   own.dropping = own.order.number + 1
 }
 
-/** Tells the voters to cancel their reservations for this node. The address must already be removed locally. */
+/** Tells the servers that this node gives up the virtual IP. The IP must already be removed from the interface. */
 function release(step: Step): void {
   const { state } = step
   const own = state.address
@@ -368,10 +371,12 @@ function expire(step: Step): void {
 const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
-/** For this long after a server held the address, a machine that answers for it may still be that server. */
+/**
+ * For this long after a server held the virtual IP, a reply from that IP may come from that server, and is no conflict.
+ */
 const RECENTLY_HELD_MS = 60_000
 
-/** Sends the lease state to the host. Every renewal must be sent, or the kernel removes the address. */
+/** Sends the lease state to the host layer. Every renewal must be sent, or the kernel removes the address. */
 function giveOrder(step: Step, address: string | null): void {
   const { state, now } = step
   const own = state.address

@@ -46,7 +46,10 @@ export const shutdownOrderSchema = z.object({
 export type ShutdownOrder = Inferred<typeof shutdownOrderSchema>
 
 export const shutdownRecordSchema = shutdownOrderSchema.extend({
-  /** The shutdown's phase. In `returning`, `until` is the deadline for the other machines to come back. */
+  /**
+   * The phase of a cluster shutdown on this machine. `going`: the machine is preparing to power off. `returning`: it is
+   * running again, and waits for the other machines up to the deadline `until`. `over`: normal operation has resumed.
+   */
   phase: z.enum(['going', 'returning', 'over']),
   /** The IDs of the members that were running when the shutdown began. */
   expected: z.array(z.string()),
@@ -55,7 +58,10 @@ export const shutdownRecordSchema = shutdownOrderSchema.extend({
 })
 export type ShutdownRecord = Inferred<typeof shutdownRecordSchema>
 
-/** The active shutdown phase. Unless it is null, the node pauses replacements, failover, changes and events. */
+/**
+ * Whether the cluster is powering off (`going`) or starting up after a shutdown (`returning`). In both phases, the node
+ * suspends server replacement, failover, rollouts and alerts.
+ */
 export type ShutdownHold = 'going' | 'returning' | null
 
 export const holdOf = (record: ShutdownRecord | null): ShutdownHold =>
@@ -66,7 +72,7 @@ export interface Uptime {
   readonly now: number
 }
 
-/** Merges a shutdown order into this machine's record. `alive` lists the IDs of the running members. */
+/** Merges a received shutdown request into this machine's shutdown state. `alive` lists the running members' IDs. */
 export function takeOrder(
   record: ShutdownRecord | null,
   order: ShutdownOrder,
@@ -74,12 +80,13 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // Never adopt the `off` stage from a peer. Each server first makes sure that the others have the order.
+  // Do not power off just because a peer does: each server first makes sure that the others know of the shutdown.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
-  // Forwarding shortens the deadline slightly each time, so only a new shutdown request may bring it forward.
+  // Accept an earlier deadline only from a new shutdown request, because each forwarded copy of a known request has a
+  // slightly earlier deadline.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
   return {
     ...record,
@@ -94,11 +101,12 @@ export function takeOrder(
   }
 }
 
-/** Advances a shutdown record after a reboot or an expired deadline. */
+/** Updates this machine's shutdown phase after a reboot or an expired deadline. */
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
   if (record.boot !== boot) {
-    // A machine that rebooted before it could power off accepts the same shutdown order again.
+    // If the machine rebooted before it could power off, forget the request IDs so that it accepts the same shutdown
+    // again.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }

@@ -18,7 +18,7 @@ const HINT_MAX = 1_024
 
 export const clusterEventSchema = z.object({
   id: z.string().max(256),
-  /** RFC 3339, by the sender's clock. */
+  /** When the event was raised, in RFC 3339 format and by the sender's clock. */
   at: z.string().max(64),
   event: z.enum([
     'rollout.halted',
@@ -43,11 +43,14 @@ export const clusterEventSchema = z.object({
 export type ClusterEvent = z.infer<typeof clusterEventSchema>
 
 const openEventSchema = z.object({
-  /** `quorum`, `server ID`, `agent ID`, `cluster CODE` (a cluster-wide problem) or `problem CODE` (a local one). */
+  /**
+   * Identifies the condition: `quorum`, `server ID`, `agent ID`, `cluster CODE` (cluster-wide) or `problem CODE`
+   * (local).
+   */
   key: z.string().max(256),
   id: z.string().max(256),
   since: z.string().max(64),
-  /** The event was raised without a leader, so it is a false alarm if only this machine was disconnected. */
+  /** True if this machine had no leader when it raised the event, so the real cause may be its own lost connection. */
   isDoubtful: z.boolean(),
   /** The message to send when the condition ends. */
   about: z.string().max(256),
@@ -70,7 +73,7 @@ type OpenEvent = z.infer<typeof openEventSchema>
 export const QUORUM_PATIENCE_MS = 60_000
 /** How long a machine must be unreachable before it is reported. A reconnect or daemon restart is shorter. */
 export const UNREACHABLE_EVENT_DELAY_MS = 60_000
-/** How long a machine may be down in its rollout step before it is reported. A rollout halts after the same time. */
+/** How long a machine may be down for a rollout step or `muster run` before it is reported as unreachable. */
 export const MAINTENANCE_EVENT_DELAY_MS = 10 * 60_000
 /** How long a problem must last before it is reported, because most start-up and rollout problems are transient. */
 export const PROBLEM_PATIENCE_MS = 3 * 60_000
@@ -92,7 +95,10 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 const CLUSTER_WIDE =
   /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
-/** Backup problems raise events although they are not errors: operators must know before they restore. */
+/**
+ * Matches backup problems. Even as warnings they raise events, so that operators learn of them before they need a
+ * backup.
+ */
 const DATA_AT_RISK =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
@@ -175,14 +181,17 @@ export function clusterEventsOf(
   }
 }
 
-/** Whether a bug in the status code may be hiding the problem, in which case it must not be reported as resolved. */
+/** Whether an exception in building the status may be hiding a problem, which must then not be reported as resolved. */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
 
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 
-/** Caps the tracked conditions. Agents have their own quota, so powered-off agents cannot displace other events. */
+/**
+ * Limits the number of open alerts. Agents have a separate limit, so that powered-off agents cannot displace other
+ * alerts.
+ */
 function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]): Condition[] {
   const agents = before.filter(isAgent).length
   const rest = OPEN_EVENTS_MAX - OPEN_AGENT_EVENTS_MAX - (before.length - agents)
@@ -192,7 +201,7 @@ function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]):
   ]
 }
 
-/** Merges the events of many agents that go down or return at once, as after a switch failure, under the first ID. */
+/** Merges the events of many agents that go down or return at once into one event, which keeps the first event's ID. */
 function mergeAgentEvents(
   all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
   what: string,
@@ -226,13 +235,15 @@ const timeOf = (moment: string): number => new Date(moment).getTime()
 /** Truncates a time to the minute. Event IDs stay unique, because a reported condition lasts at least a minute. */
 const minuteOf = (since: string): string => since.slice(0, 16)
 
-/** Returns where to resume reading the history. A new cluster generation may start below the last index seen. */
+/**
+ * Returns the history index from which to resume reading after `muster recover`, which may have reused seen indexes.
+ */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
 /**
- * Whether a leader is known and its term appears in the history, which arrives after its first heartbeat. The absence
- * of `leader.none` is not enough, because a starting or blocked node does not report that problem.
+ * Whether a leader is known, and this node has received the history up to that leader's term. The absence of the
+ * problem `leader.none` would not prove this, because a starting node does not report that problem.
  */
 const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
@@ -287,7 +298,7 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
 
 const PROMOTIONS = ['promote', 'promoted']
 
-/** Whether a promotion completes a manual server replacement. Automatic ones are reported at `replace-dead`. */
+/** Whether a promotion completes a manual server replacement. An automatic replacement is reported when it begins. */
 function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const changes = ['remove', 'replace-dead', ...PROMOTIONS]
@@ -298,8 +309,8 @@ function isManualReplacement({ index, cause }: HistoryEntry, { history, before }
 const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
- * Detects the end of a full power outage, which no server could report at the time. Right after the next election, the
- * servers record their unannounced boots. Returns true for the history entry that makes these servers a majority.
+ * Detects afterwards that most servers were off at once, as in a power cut. Each server adds its unplanned reboot to
+ * the history. Returns true for the entry with which a majority has done so shortly after an election.
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
@@ -368,7 +379,7 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
-      // Events are shared only after the cluster has formed: before that, peers cannot be asked what they sent.
+      // Treat a problem as cluster-wide only once a cluster exists, because only members can deduplicate their events.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const notice = clusterEventOf(problem, 'problem.appeared', id, true)
@@ -398,7 +409,8 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
-      // Without a quorum this problem is not raised, because `leader.none` lists the unreachable servers.
+      // The per-machine problem is absent while there is no quorum, because `leader.none` then lists the unreachable
+      // servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`

@@ -24,7 +24,10 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
     : `; the manifests are the backup’s now: ${joinNames(names)}`
 }
 
-/** Returns the warning that cancelling a restore has cleared the manifests. k0s retries the restore instead. */
+/**
+ * Returns a warning if cancelling a restore clears the cluster's manifests. With k0s it does not: the restore is
+ * retried.
+ */
 function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
   return '. The backup’s manifests may not match the data that is kept, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'

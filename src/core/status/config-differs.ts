@@ -17,7 +17,7 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
   const list = PLAIN_SETTINGS
     // If the configuration lists no operator keys, `muster operator` manages them and they are not compared.
     .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
-    // The configuration lists read-only keys under `operators`.
+    // Skip `readers`, because read-only keys are compared as part of `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')
@@ -28,7 +28,8 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
   return [
     {
       code: 'config.differs',
-      // Differences are normal on all other machines after `muster config apply` has changed a setting.
+      // This is only informational, because `muster config apply` does not update the other machines' configuration
+      // files.
       severity: 'info',
       message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
       hint: 'the cluster’s settings apply, and nothing needs to be done; to clear this note, remove these keys from this machine’s file and restart muster',

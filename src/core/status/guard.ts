@@ -1,5 +1,5 @@
 /**
- * Contains exceptions in display code. An exception in one part of the status, dashboard or metrics loses only that
+ * Catches exceptions in display code. An exception in one part of the status, dashboard or metrics loses only that
  * part, and is reported as a bug. Never wrap decision logic: the state cannot be trusted after it throws.
  */
 

@@ -1,4 +1,4 @@
-/** Defines machine and app health, which members query from each other on demand. Null is never a problem. */
+/** Defines the health reports about machines and apps, which members request from each other on demand. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -69,7 +69,10 @@ export const appWarningsSchema = z.object({
       oldest: z.array(z.object({ claim: z.string().max(512), at: z.number() })).max(16),
     })
     .optional(),
-  /** How many volumes have a backup on another server, and off site with their app. `weakest` lists those most at risk. */
+  /**
+   * Counts the volumes with a backup on another server, and with one off site. `weakest` lists the least protected
+   * volumes.
+   */
   protection: z
     .object({
       count: z.number(),

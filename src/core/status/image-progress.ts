@@ -27,7 +27,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   return 'is being drained, then reboots'
 }
 
-/** Describes how a machine is preparing for its rollout step. Returns null once the image is staged in its slot. */
+/** Describes how a machine is preparing for its rollout step. Returns null once the image is written to its slot. */
 export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
   const seen = nodeReport(view, plan, id)?.os
   if (seen == null) return 'has not reported which image it runs; if that lasts, its log says why'

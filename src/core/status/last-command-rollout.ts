@@ -16,7 +16,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // A machine that was running the command at the abort records its result after the abort.
+  // Also read entries after an abort, because a machine that was still running the command reports its result later.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const entries = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {
@@ -41,7 +41,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
 
 const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
 
-/** Maps the cause of a machine's last history entry to the machine's state in the rollout. */
+/** Maps the type (`cause`) of a machine's last history entry to the machine's state in the rollout. */
 const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },
@@ -50,7 +50,7 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   returned: NOT_RUN,
 }
 
-/** History causes that show activity of another rollout. The status shows the most recent rollout. */
+/** The types of history entries that show a later rollout, which the status then displays instead of the command. */
 const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',

@@ -224,7 +224,8 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // With `expect` 1, the machine also spends the settle time looking for other machines.
+  // If only one machine is expected, it still spends `settleMs` looking for an existing cluster, so allow for that
+  // time.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {
@@ -237,7 +238,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         hint: 'check that TCP passes in both directions between all machines, and that none of them is blocked (`muster status` there)',
       }
     case 'held':
-      // This machine's own problems are shown already.
+      // Add no warning if this machine's own problems prevent bootstrap, because the status already lists them.
       if (state.founding.problems.length > 0) return null
       return {
         code: 'founding.held',

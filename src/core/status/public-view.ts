@@ -10,7 +10,7 @@ const A_COMMAND = 'a command'
 /** Matches a failure message of host/os/guarded-commands/runner.ts, which ends with the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
-/** The cause of a failed serving check may name an app, or quote Kubernetes about it. */
+/** Matches the details of a failed pod check, which are hidden because they may reveal information about an app. */
 const CHECK_CAUSE = /(the (?:pod|workloads) check fails): .*/s
 
 export function publicStatus(status: StatusDocument): StatusDocument {

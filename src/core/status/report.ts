@@ -37,7 +37,7 @@ function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
 
 const NO_OS = { slot: null, version: null, digest: null } as const
 
-/** What the host adds to the status. */
+/** What the host layer adds to the status. */
 export interface HostReport {
   /** Problems of the state store and the network. The core already knows those of the mesh and distribution. */
   readonly problems: readonly HostProblem[]
@@ -151,7 +151,7 @@ function clusterState(
   }
   const servers = plan.members.filter((member) => member.role === 'server')
   const isIn = memberOf(plan, state.id) !== undefined
-  // Only members get the leader's heartbeats, so other nodes rely on the `leader.none` problem.
+  // A node that has not joined gets no heartbeats from the leader, so it checks for the problem `leader.none` instead.
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')

@@ -13,7 +13,7 @@ export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<Statu
   if (begunAt < 0 && datastore.backup === undefined) return {}
   const since = history.slice(begunAt + 1)
   if (since.some(({ cause }) => cause === 'recovered')) return {}
-  // Ignore servers that joined or were promoted after the restore began: they are missing for another reason.
+  // Ignore servers that joined or were promoted after the restore began, because the restore no longer waits for them.
   const settled = new Set(since.filter(({ cause }) => SETTLES.has(cause)).map(({ node }) => node))
   const waitsFor = members
     .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !settled.has(id))

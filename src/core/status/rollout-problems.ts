@@ -67,7 +67,7 @@ function cancelHint(plan: Plan, kind: RolloutKind): string {
 }
 
 function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {
-  // The command line may appear only in the `rollout` field, which public-view.ts redacts for the dashboard.
+  // Omit the command line, which may contain secrets, because this text appears on the unauthenticated dashboard.
   if (kind === 'command') return 'the command'
   if (kind === 'image') return os === null ? '' : osTargetText(os)
   return `${settings.k3s?.version ?? `${settings.distribution}’ settings`} (revision ${rollout?.number ?? 0})`

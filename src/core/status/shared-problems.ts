@@ -69,7 +69,9 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/** Notifies peers whose muster is too old for the format level. They cannot read the plan to find that out. */
+/**
+ * Tells peers that their muster is too old for the cluster's data format, as they cannot parse the state that says so.
+ */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))

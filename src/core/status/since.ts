@@ -1,6 +1,6 @@
 /**
- * Tracks when each problem and each wait began, for display only. The core and the host each report what they observe,
- * and an entry lasts as long as either of them reports it.
+ * Tracks when each problem and each wait began, for display only. The core and the host layer each report what they
+ * observe, and an entry lasts as long as either of them reports it.
  */
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -34,7 +34,10 @@ export function noteSeen(
   return { appeared, gone }
 }
 
-/** Records the host's problems directly, because the core receives no events while its state cannot be written. */
+/**
+ * Records when the host layer's problems began. This bypasses the event queue, which is paused while the disk rejects
+ * writes.
+ */
 export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
   noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)
 }

@@ -13,7 +13,7 @@ const problemSchema = z.object({
   /** Any string is accepted, because other muster releases have other problem codes. */
   code: z.string(),
   severity: z.enum(['info', 'warning', 'error']),
-  /** RFC 3339, by this machine's clock. */
+  /** When the problem began, in RFC 3339 format and by this machine's clock. */
   since: z.string(),
   message: z.string(),
   hint: z.string(),
@@ -51,7 +51,7 @@ const nodeSchema = z.object({
   /** The round-trip time to the machine, at least 1 ms. Absent until it has been measured. */
   rttMs: z.number().optional(),
   relay: relaySchema.optional(),
-  /** The machine's muster version, such as 0.2.0+1a2b3c4d. Absent until this daemon has the machine's record. */
+  /** The machine's muster version, such as 0.2.0+1a2b3c4d. Absent until it has been received by gossip. */
   version: z.string().optional(),
   /** The highest format level that the machine's muster supports. Absent whenever `version` is. */
   level: z.number().optional(),
@@ -71,7 +71,7 @@ const rolloutSchema = z.object({
   reason: z.string().nullable(),
   /** The version or command being rolled out, or null if only settings change. */
   target: z.string().nullable(),
-  /** The command line of `muster run --all`. Such a rollout has the `kind` `os`. */
+  /** The command line, if this is a rollout of `muster run --all`. For compatibility, `kind` is then `os`. */
   command: z.string().optional(),
   isBack: z.boolean(),
   nodes: z.array(
@@ -86,7 +86,10 @@ const rolloutSchema = z.object({
 })
 export type StatusRollout = Inferred<typeof rolloutSchema>
 
-/** Derives the kind `command`, which the status document omits because released clients would reject a new kind. */
+/**
+ * Returns a rollout's real kind. The status reports a command rollout as `os`, because older clients reject other
+ * kinds.
+ */
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
   command === undefined ? kind : 'command'
 
@@ -162,7 +165,7 @@ export type StatusDocument = Inferred<typeof statusSchema>
 export const historyEntrySchema = z.object({
   index: z.number(),
   term: z.number(),
-  /** RFC 3339, by the leader's clock. Null for the first entry, which records the bootstrap. */
+  /** The time of the change (RFC 3339), by the leader's clock. Null for the entry that records bootstrap. */
   at: z.string().nullable(),
   /** A stable identifier of the change, such as `founded`, `admitted`, `initialised` or `joined`. */
   cause: z.string(),

@@ -32,8 +32,8 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
 }
 
 /**
- * Readmits, as an agent, a server that was removed as dead. Only its first return makes it eligible for promotion
- * again. Otherwise a site that switches machines off every evening would change its servers every night.
+ * Readmits, as an agent, a server that was removed as dead. After its second return it is no longer promoted
+ * automatically, or a site that powers machines off every evening would replace its servers every night.
  */
 function readmit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
   const { id, claim } = signed.record
@@ -67,7 +67,7 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }
 
-/** Adds a member, always as an agent: nothing a node says about itself may earn it the servers' secrets (rule 9). */
+/** Adds a member, always as an agent, so that a node cannot obtain the servers' secrets just by joining (rule 9). */
 export function admitMember(
   plan: Plan,
   { record }: SignedRecord,

@@ -75,7 +75,7 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // The index is at least that of the last history entry. Otherwise an expired command could be replayed.
+  // Check the command's expiry against at least the latest history index, so that a lower index cannot allow a replay.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)
@@ -390,8 +390,8 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (act === null || act.attempt !== attempt)
     return refusal(`lock ${attempt} is not held`, 'see `muster lock list`')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
-  // A snapshot restore is retried, because only this server has the snapshot. A backup restore falls back to another
-  // server's data, except with k0s, where it is retried so that older releases compute the same plan.
+  // If the lock was held to restore a backup, the restore is cancelled and another server's data is used. With k0s the
+  // restore is retried instead, because older releases do so and all servers must compute the same result.
   const isKept = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
@@ -484,7 +484,7 @@ const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
     true,
   )
 
-/** Rotates the secrets. The plan delivers the new secret to each server, and k3s adopts it during a rollout. */
+/** Rotates the cluster's secrets. Each server gets the new secret encrypted, and k3s adopts it in a rolling restart. */
 function rotate(
   plan: Plan,
   rotated: readonly SealedSecret[],
@@ -493,7 +493,8 @@ function rotate(
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
   const effect = (changes: Partial<Plan>): CommandEffect => ({ changes, node: null, name: 'rotated' })
-  // Plain etcd keeps the servers' secret: its CA is derived from it, and a running member accepts no other CA.
+  // If the cluster runs only etcd, keep the servers' secret: etcd's CA is derived from it, and cannot change while etcd
+  // runs.
   if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())

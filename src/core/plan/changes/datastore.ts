@@ -18,7 +18,7 @@ export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | nul
   return next({ acts, act: { kind: 'initialise', node, attempt: acts }, datastore }, node)
 }
 
-/** Assigns a server to rebuild the datastore from its data. Each attempt gets a new epoch (rule 4). */
+/** Assigns a server to rebuild the datastore from its own data. `epoch` gives each attempt a new number (rule 4). */
 export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore } = plan
   if (plan.act !== null || datastore.remains?.nodes[0] !== node || !isServer(plan, node)) return null
@@ -27,7 +27,10 @@ export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   return next({ acts, act: { kind: 'reset', node, attempt: acts }, datastore: begun }, node)
 }
 
-/** Starts restoring the pre-rollout snapshot. The other servers keep their data, in case the snapshot is unusable. */
+/**
+ * Starts restoring the datastore snapshot from before an OS rollout. The other servers keep their data, in case the
+ * snapshot is unusable.
+ */
 export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore, os } = plan
   if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node)
@@ -109,7 +112,7 @@ export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan 
   }
 }
 
-/** Releases a disruption lock or rollout step that its holder declined. The machine is scheduled again later. */
+/** Releases a disruption lock or rollout step that its machine gave up unused. The machine is scheduled again later. */
 export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)

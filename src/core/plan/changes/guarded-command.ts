@@ -51,7 +51,8 @@ export function guardedCommandError(
     return waitError(
       `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})`,
     )
-  // This would deadlock: no node is healthy without a datastore, and creating the datastore needs the lock.
+  // Wait for the datastore to avoid a deadlock. The command keeps the disruption lock until its node is healthy, which
+  // needs a datastore, and creating the datastore needs the same lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
     return waitError('there is no datastore yet')
   const changing = [

@@ -30,7 +30,10 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
 }
 
-/** Sets a new cluster's format level, without a history entry. Refused after any command, which it could undo. */
+/**
+ * Sets a new cluster's format level and initial settings. This is refused once an operator has run any command, because
+ * the initial settings could undo that command.
+ */
 export function beginAtLevel(
   plan: Plan,
   { level, settings }: Extract<Cause['what'], { kind: 'level' }>,

@@ -1,7 +1,4 @@
-/**
- * Changes the cluster's manifests in a single plan entry, without a rollout. Only the manifests in `plan.settings` are
- * applied, never those in a rollout's earlier settings.
- */
+/** Changes the cluster's Kubernetes manifests. A change takes effect on all servers at once, without a rollout. */
 import {
   kubernetesSettingsSchema,
   MANIFESTS_MAX,

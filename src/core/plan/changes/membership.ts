@@ -28,7 +28,7 @@ export const SERVERS_MAX = 7
 export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null {
   const member = memberOf(plan, sealed.node)
   if (plan.act !== null || member?.role !== 'agent' || plan.voters.length >= SERVERS_MAX) return null
-  // This agent is about to reboot. As a server, it could then be down while another server holds the lock.
+  // Do not promote an agent during its OS upgrade, because it could then reboot at the same time as another server.
   if (osRolloutStepOf(plan, sealed.node) !== null) return null
   return {
     members: replaceMember(plan, { ...member, role: 'server', mayServe: true }),
@@ -76,8 +76,8 @@ const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null
 }
 
 /**
- * Records that the datastore has dropped a server. If the removal was cancelled too late, the server joins again.
- * `attempt` must then be the number of the latest lock, so that any newer lock invalidates this change.
+ * Records that etcd has removed a server. This is also allowed after the removal was cancelled too late, so that the
+ * server can rejoin etcd, but only if no disruption lock has been granted since `attempt`.
  */
 export function leaveDatastore(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const { act, acts, datastore } = plan
@@ -134,7 +134,8 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // Prefer to keep entries for factory resets, because the machine may not have seen its entry yet.
+  // When the list of former members is full, evict factory resets last: a machine erases itself only on seeing its
+  // entry.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -147,7 +148,7 @@ export function removeMember(
     departed: all.filter((one) => one !== forgotten),
     secrets: plan.secrets.filter(({ node }) => node !== id),
     ...others,
-    // A member counts in the rollout until the datastore has dropped it.
+    // Keep a removed server in the settings rollout for as long as it is still an etcd member.
     rollout: plan.datastore.members.includes(id) ? plan.rollout : others.rollout,
     os: after.os,
     ...(image !== null && storeRollout(after, resumedIfComplete(image))),
@@ -165,7 +166,9 @@ export const takenNames = (plan: Plan): Set<string> =>
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
-/** Whether a member is probably a removed machine with a new identity: it has that name plus a collision suffix. */
+/**
+ * Whether a member is probably the removed machine `left` after a reset: it has the same name plus a uniqueness suffix.
+ */
 export const wantsNameOf = (
   { id, name }: Member,
   left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,

@@ -72,10 +72,7 @@ export function beginOs(plan: Plan, { target, policy }: ImageUpgrade, before: st
   }
 }
 
-/**
- * Whether the target repeats the last rollout, which may have stopped halfway. If so, a rollback still leads to the
- * image from before that rollout.
- */
+/** Whether `target` has the same OS images as the last rollout, so that the new rollout is only a retry. */
 const isSameAgain = ({ target: { images }, isBack }: OsRollout, target: OsRelease): boolean =>
   !isBack && images.every(({ digest }) => isImageOf(target, digest))
 
@@ -92,7 +89,8 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   const { target, before, snapshot, restore } = os
   const policy = { ...os.policy, canary: 0, snapshot: false }
   const back = { ...beginOs(plan, { target, policy }, before), isBack: true, before, snapshot }
-  // The datastore is restored only once: what was written since must not be lost.
+  // A repeated rollback must not restore the datastore again, because that would lose the writes since the first
+  // restore.
   if (os.isBack && restore?.isBegun === true) return { ...back, restore }
   if (!withDatastore) return back
   if (snapshot?.node == null)
@@ -144,7 +142,7 @@ export function endReboot(plan: Plan, landing: RebootResult, next: NextPlan): Pl
     : next({ act: null, ...storeRollout(saved, failedAt(saved, rollout, landing, fault)) }, node, 'fell-back')
 }
 
-/** Records which server has the snapshot. It is the first to finish, because no server drains without a snapshot. */
+/** Records that `node`, the first server to be upgraded, stores the datastore snapshot taken before the OS rollout. */
 function withOsSnapshot(plan: Plan, node: NodeId): Plan {
   const snapshot = plan.os?.snapshot ?? null
   if (plan.os === null || snapshot === null || snapshot.node !== null) return plan

@@ -16,7 +16,7 @@ const REASON_MAX = 512
 /** Halts a rollout; steps in progress still finish. A paused rollout halts too, so that the failure is seen. */
 export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
   const { kind, state } = rollout
-  // As in released versions, an image rollout keeps its first halt reason, and other rollouts keep the latest.
+  // An OS rollout keeps its first halt reason, and other rollouts their latest. Older releases compute the same result.
   if (state === 'aborted' || (kind === 'image' && state === 'halted')) return rollout
   const reason = why.slice(0, REASON_MAX)
   // An image rollout lists a machine as failed only if the machine fell back to its previous image.
@@ -44,7 +44,8 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   const { kind, moved, left, failed } = rollout
-  // As in released versions, a settings rollout lists an agent twice if it was promoted during its step.
+  // Only an OS rollout avoids listing a machine twice. Older releases list an agent twice if it is promoted during its
+  // settings update, and all servers must compute the same state.
   const isNamed = kind === 'image' && moved.includes(node)
   return afterCanaries(
     plan,
@@ -100,7 +101,7 @@ export function haltRollout(plan: Plan, kind: RolloutKind, halt: Halt, next: Nex
   const { node, number, reason } = halt
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.state !== 'running') return null
-  // For settings and command rollouts, the leader already names the machine.
+  // Add the machine's name only for an OS rollout, because the reason already contains it for the other kinds.
   const why = kind === 'image' ? `${nameOf(plan, node)}: ${reason}` : reason
   return next(storeRollout(plan, halted(rollout, node, why)), node)
 }
@@ -113,7 +114,7 @@ export function endRollout(plan: Plan, kind: RolloutKind, number: number, next: 
 
 // --- ending a rollout step without the lock holder's result ------------------------------------------------
 
-/** Halts the rollout, if any, whose disruption lock is being broken. */
+/** Halts the rollout, if any, whose disruption lock is being forcibly released. */
 export function haltedWithoutLock(plan: Plan, why: string): ReturnType<typeof storeRollout> {
   const { act } = plan
   const rollout = ROLLOUT_KINDS.map((kind) => rolloutOf(plan, kind)).find(

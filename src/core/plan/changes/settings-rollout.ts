@@ -19,7 +19,7 @@ import { completed } from './rollout.ts'
 
 /**
  * Starts a rollout of new Kubernetes settings. A server that holds the lock for the previous rollout may be down
- * already, so it keeps the lock, but needs a new permit for the new settings.
+ * already, so it keeps the lock, but needs the other servers' approval again to apply the new settings.
  */
 export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
@@ -95,7 +95,10 @@ export function movedBy(rollout: SettingsRollout | null, node: NodeId): Settings
   return { ...rollout, moved: [...rollout.moved, node] }
 }
 
-/** Marks the snapshot as taken after a server was updated, because no server is updated without a snapshot. */
+/**
+ * Marks the rollout's datastore snapshot as taken. Call this once a server is updated, which implies the snapshot
+ * exists.
+ */
 export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout | null =>
   rollout === null || rollout.snapshot === null
     ? rollout

@@ -95,7 +95,7 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   if (rollout.state === 'aborted') return refuse('the rollout was already aborted')
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
-  // Aborting is allowed while the snapshot is being restored, because the snapshot may be unusable.
+  // Aborting is allowed while the datastore snapshot is being restored, because the snapshot may be unusable.
   const error = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (error !== null) return refuse(error)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }

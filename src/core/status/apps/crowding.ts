@@ -30,7 +30,7 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   return pods.some(({ notSpread }) => notSpread === 'refused') ? 'refused' : 'chance'
 }
 
-/** Whether the node's taints and labels allow the workload. Only the scheduler checks affinities and resources. */
+/** Whether the node's taints and labels allow the workload. Affinities and free resources are not checked. */
 export const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
   !node.taints.some(isTemporary) &&
   acceptsPod(node, tolerations) &&

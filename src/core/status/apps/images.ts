@@ -1,10 +1,10 @@
-/** Finds machines that lack the images an app needs after a failover, when the registry may be unreachable too. */
+/** Finds machines that lack an app's container images, and so could not take over the app if the registry were down. */
 import { hasPlace } from './crowding.ts'
 import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
-/** At most this many machines are checked, or a large cluster would download every image hundreds of times. */
+/** At most this many machines are checked for missing images, because each of them then pulls what it lacks. */
 const CANDIDATES_MAX = 5
 
 export interface MissingImage {

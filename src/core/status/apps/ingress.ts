@@ -47,7 +47,8 @@ export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
   }
   return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
     const matching = classesOf(name)
-    // Without an IngressClass object, a controller still serves Ingresses that name it or that name no class.
+    // If no IngressClass object matches, guess the controller from the class name. An empty name matches every
+    // controller.
     const words = matching.length > 0 ? matching.map(({ controller }) => controller) : [name]
     const matchesClass = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
     const backends = own.flatMap(({ namespace, routes }) =>

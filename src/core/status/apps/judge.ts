@@ -82,7 +82,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // A terminating pod of a Deployment has low priority, because its replacement pod explains more.
+    // Rank a Deployment's terminating pod low as a cause, because its replacement pod shows better why the app is down.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null

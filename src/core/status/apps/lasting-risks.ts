@@ -1,4 +1,7 @@
-/** Raises an event for apps that stay on a single machine. It is replicated as an outage, so it is sent once. */
+/**
+ * Raises an event when all pods of an app stay on one machine. The event is stored in the servers' shared list of
+ * outages, so that a new leader does not send it again.
+ */
 import { joinNames } from '../../base/join-names.ts'
 import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInMaintenance } from '../cluster-events.ts'
 import type { AppHealth } from '../health.ts'
@@ -6,14 +9,14 @@ import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
 import { fullName, groupBy, keyOf } from './workloads.ts'
 
-/** How long an app is at risk before the event is raised: twice the time that muster needs to spread an app. */
+/** How long all pods of an app must be on one machine before that is reported: twice the time needed to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
-/** Risks can last for years, so they may fill only half of the outage list. The rest is for apps that are down. */
+/** Warnings about single-machine apps can stay open for years, so they may fill only half of the list of outages. */
 const RISKS_MAX = OUTAGES_MAX / 2
 
 export interface RiskState {
   readonly outages: readonly Outage[]
-  /** The time since which each app has been at risk, for risks that have not been reported yet. */
+  /** Since when each app has run on only one machine, for the apps that have not been reported yet. */
   readonly untold: ReadonlyMap<string, number>
 }
 
@@ -25,7 +28,7 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
-  // An app that is down has an undefined `risk`, which must not count as safe.
+  // Only a null `risk` means that the app runs on several machines again. It is undefined while the app is down.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0

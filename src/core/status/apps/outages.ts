@@ -20,7 +20,10 @@ import { fullName, keyOf } from './workloads.ts'
 
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
-/** Limits the downtime counted from before a leader's first check. Clocks differ, so an outage needs two checks. */
+/**
+ * The most downtime that is inferred from pod timestamps when an app is first seen down. Clocks may differ, so this is
+ * below DOWN_PATIENCE_MS, and a second check has to confirm the outage.
+ */
 const UNSEEN_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
 export const UP_PATIENCE_MS = 60_000
@@ -43,7 +46,9 @@ export type Outage = z.infer<typeof outageSchema>
 
 export interface OutageState {
   readonly outages: readonly Outage[]
-  /** For each unreported app that is down: since when, and since when no start-up or maintenance explains that. */
+  /**
+   * The apps that are down but not reported yet. `unexcusedSince` excludes time that a startup or maintenance explains.
+   */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
   readonly mending: ReadonlyMap<string, number>

@@ -20,7 +20,8 @@ export function unansweredOf(
   const unserved = ingressGroupsOf(index).filter(
     ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
   )
-  // Skip Services of k3s' load balancer. They lose their address while its DaemonSet is down, which is shown already.
+  // Skip Services of k3s' built-in load balancer: they lack an address while its DaemonSet is down, which is reported
+  // separately.
   const balanced = balancedByK3s(index)
   const unbalanced = index.read.services.filter(
     (service) =>

@@ -13,7 +13,7 @@ export const volumeSchema = z.object({
   /** The machine that stores the volume's data, or null if several machines can access the volume. */
   machine: z.string().max(253).nullable(),
   path: z.string().max(4_096).nullable(),
-  /** In milliseconds since 1970. */
+  /** When the volume was created, as Unix time in milliseconds. */
   createdAt: z.number(),
   /** The age of the volume's newest backup. Absent if there is no backup. */
   backupAgeMs: z.number().optional(),
@@ -32,7 +32,7 @@ export interface VolumeAge {
   readonly isLate: boolean
   /** The server with the newest backup, or null if no machine other than the volume's own has it. */
   readonly otherServer: string | null
-  /** The time of the newest backup that is in a folder or bucket together with its app, or null. */
+  /** The time of the newest off-site backup that has both the volume and its app, or null if there is none. */
   readonly offSiteAt: number | null
 }
 
@@ -84,7 +84,7 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
   ]
 }
 
-/** Objects if `machine` is the only one of `alive` with a healthy replica of a volume. */
+/** Vetoes taking `machine` down if no other live machine has a healthy replica of one of its volumes. */
 export function lastReplicaVeto(
   volumes: readonly Volume[],
   machine: string,

@@ -45,7 +45,7 @@ export interface AppPod {
   readonly isLeaving: boolean
   /** The pod has no persistent data, and no user-defined toleration that keeps it on its machine. */
   readonly isMovable: boolean
-  /** Why the app could not be spread across machines, as a leader recorded it on this pod. */
+  /** Why muster failed to spread this pod's app across machines. The leader records the reason on the pod. */
   readonly notSpread: NotSpread | null
   /** The pod has terminated, and only its API object remains. */
   readonly isOver: boolean
@@ -110,7 +110,7 @@ export interface IngressClass {
   readonly isDefault: boolean
 }
 
-/** Where pods and volumes are. Listing pods is expensive, so this is not read while no app can be down. */
+/** The machines on which pods and volumes are. Listing pods is expensive, so this is read only when it is needed. */
 export interface Placement {
   readonly pods: readonly AppPod[]
   readonly nodes: readonly AppNode[]
@@ -146,7 +146,9 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
   return groups
 }
 
-/** The kubelet of a failing machine may still renew its lease this long after muster's last heartbeat. */
+/**
+ * A kubelet counts as alive only if it renewed its lease more than this long after its machine's last muster heartbeat.
+ */
 const LEASE_GRACE_MS = 5_000
 /** A kubelet's lease counts as fresh for this long. The kubelet renews it every ten seconds. */
 const LEASE_FRESH_MS = 25_000
@@ -159,7 +161,7 @@ export class WorkloadIndex {
   readonly silent: ReadonlyMap<string, number>
   /** The Nodes that are ready and reachable. */
   readonly working: readonly AppNode[]
-  /** Whether at least two working Nodes accept apps. A witness, whose taint keeps apps away, does not count. */
+  /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
   readonly hasSecondMachine: boolean
   /** Every reachable server reports that the Ingress does not answer through it. */
   readonly hasNoEntryPoint: boolean
@@ -201,7 +203,10 @@ export class WorkloadIndex {
     return isReady && !isLeaving && !this.silent.has(machine ?? '')
   }
 
-  /** Counts the ready pods, because a workload's own status is stale while its controller has no leader. */
+  /**
+   * Counts a workload's ready pods directly, because its status is outdated while kube-controller-manager has no
+   * leader.
+   */
   readyOf(workload: Workload): number {
     if (this.read.placement === null) return workload.ready
     return this.podsOf(workload).filter((pod) => this.isServing(pod)).length
