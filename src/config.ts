@@ -245,7 +245,7 @@ function tokenText(
     errors.push({
       ...filePlace,
       message: `names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
-      hint: 'keep one of the two',
+      hint: 'set either the token or the token file, not both',
     })
     return null
   }
@@ -267,7 +267,7 @@ function missingToken(documents: readonly ConfigDocument[], kairos: KairosReadin
     return {
       ...mistyped,
       message: 'is not a Kairos key: did you mean `p2p.network_token`?',
-      hint: 'write the token there',
+      hint: 'move the token to that key',
     }
   }
   const [old] = documents.flatMap((document) => oldToken(document) ?? [])

@@ -68,7 +68,7 @@ async function up({ print }: Context): Promise<void> {
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))
   if (isAgain === true) {
-    print('rebooting, to try the system once more')
+    print('rebooting to retry the OS image that failed to boot')
     if ((await runProgram('systemctl', ['reboot'])).ok) return
   }
   if (standIn?.code === 'boot.recovery')

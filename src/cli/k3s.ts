@@ -83,23 +83,23 @@ async function upgrade(
     const release = await downloadsOfRelease(settings, edits, context)
     if (release.remark !== null && kind === 'k0s')
       throw new UsageError(
-        `the URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
-        `give the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
+        `the download URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
+        `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
     if (release.remark !== null && options.json !== true) context.remark(release.remark)
     return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
   }
   if (context.cluster() !== null)
     throw new UsageError(
-      `${first} is a file on this computer, and the machines of ${context.cluster()} cannot get it from here`,
+      `${first} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
       `copy the file to a server, and run the command there`,
     )
   const programs = await Promise.all(words.map((word) => inspectedBinary(kind, word)))
   const version = programs.map((program) => program.version).find((found) => found !== null)
   if (version === undefined || version === null)
     throw new UsageError(
-      `none of these files runs on this machine, so their version is unknown`,
-      'add the file for this machine’s architecture',
+      'cannot detect the version, because none of the specified binaries can run on this machine',
+      'also pass the binary for this machine’s architecture',
     )
   const artefacts = settings.k3s?.artefacts ?? []
   const isNamed = ({ arch, sha256 }: ProgramFile): boolean =>
@@ -146,7 +146,7 @@ const otherKind = (kind: KubernetesKind, { distribution }: ClusterSettings): Usa
   new UsageError(
     `this cluster runs ${distribution === 'none' ? 'only the mesh' : distribution}, not ${kind}`,
     distribution === 'etcd'
-      ? 'docs/upgrades.md says how to update etcd'
+      ? 'docs/upgrades.md describes how to update etcd'
       : distribution === 'none'
         ? 'there is nothing to upgrade'
         : `use \`muster ${distribution} upgrade\``,

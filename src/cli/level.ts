@@ -51,7 +51,7 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
     throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       'this node is not in a cluster yet',
-      '`muster status` says what the node is waiting for',
+      '`muster status` shows what the node is waiting for',
     )
   const level = levelOf(status.cluster)
   const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)

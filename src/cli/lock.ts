@@ -94,8 +94,8 @@ export function lockBreakCommand(
 ): { readonly command: Command; readonly question: string } {
   if (number !== undefined && !/^\d{1,15}$/.test(number)) {
     throw new UsageError(
-      `${JSON.stringify(number)} is not the number of a lock`,
-      '`muster lock list` shows the numbers',
+      `${JSON.stringify(number)} is not a valid disruption lock number`,
+      'run `muster lock list` to see the lock numbers',
     )
   }
   const acts = locksOf(status)

@@ -75,9 +75,12 @@ function queryOf(
   node: string | undefined,
   { follow, since, lines, k3s, all }: Options,
 ): Parameters<DaemonClient['logs']>[0] {
-  if (k3s && all) throw new UsageError('--k3s and --all contradict each other', 'use --all for both logs')
+  if (k3s && all) throw new UsageError('--k3s and --all cannot be used together', 'use --all for both logs')
   if (lines !== undefined && !(/^\d{1,5}$/.test(lines) && Number(lines) <= LINES_MAX))
-    throw new UsageError(`--lines ${lines}: must be a number up to ${LINES_MAX}`, `such as --lines ${LINES}`)
+    throw new UsageError(
+      `--lines ${lines}: must be a number up to ${LINES_MAX}`,
+      `for example, use --lines ${LINES}`,
+    )
   return {
     node,
     of: all ? 'all' : k3s ? 'program' : 'muster',

@@ -49,7 +49,9 @@ export function addRecover(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('recover')))
     .helpGroup(HELP_GROUPS.repair)
     .summary('recover a cluster that has permanently lost quorum')
-    .description('Recovers the cluster from its surviving servers, by starting a new cluster generation.')
+    .description(
+      'Recovers a cluster that has permanently lost most of its servers, using the servers that remain.',
+    )
     .option('--dry-run', 'show what is left and what would be lost, without changing anything')
     .option('--from <node>', 'the server whose copy of the datastore to use (default: the newest)')
     .option('--key <file>', 'sign the recovery with this operator key')

@@ -32,7 +32,9 @@ export function addRendezvous(program: Command, context: Context): void {
     .command('rendezvous')
     .helpGroup(HELP_GROUPS.setup)
     .summary('run a discovery server for machines on different networks')
-    .description('Runs a server through which machines with the same token find each other, until Ctrl-C.')
+    .description(
+      'Runs a discovery server that lets machines with the same token find each other. Press Ctrl-C to stop it.',
+    )
     .option('--listen <address>', 'IP or IP:PORT; can be repeated (default: all, port 4001)', collectValues)
     .option(
       '--state <directory>',
@@ -52,7 +54,7 @@ async function rendezvous(
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
   const point = await startRendezvousServer({ state, listen: listen ?? DEFAULTS.listen, protocol })
   remark(
-    'write one of these under muster.discovery.rendezvous; behind a router, replace the IP address with the public one:',
+    'add one of these addresses to muster.discovery.rendezvous; behind NAT, replace the IP address with the public address:',
   )
   print(point.addresses().map(String).join('\n'))
   if (!leaving.aborted)

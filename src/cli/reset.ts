@@ -61,7 +61,7 @@ export function addReset(program: Command, context: Context): void {
 
 async function reset(options: Options, context: Context): Promise<void> {
   if (options.state !== undefined && options.socket !== undefined) {
-    throw new UsageError('--state and --socket contradict each other', 'use one of them')
+    throw new UsageError('--state and --socket cannot be used together', 'specify only one of these options')
   }
   if (!options.yes) requireTerminalOrYes(context.io)
   const message = await resetNode(options, context)

@@ -86,7 +86,7 @@ export function addRun(program: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(program.command('run')))
     .helpGroup(HELP_GROUPS.cluster)
     .summary('run a disruptive command safely, on this machine or on all machines')
-    .description('Runs a command that may take this node down, while no other server is down.')
+    .description('Runs a disruptive command, such as a reboot, on this node once no other server is down.')
     .usage('[options] -- <command...>')
     .argument('<command...>', 'the command and its arguments')
     .option('--all', 'run the command on every machine, one at a time')
@@ -142,8 +142,8 @@ async function run(words: readonly string[], options: Options, context: Context)
   if (gated === null)
     throw new CliError(
       'MUSTER_E_NOT_RUN',
-      'the shell that should run the command exited at once',
-      'check /bin/sh',
+      'the shell for the command exited immediately',
+      'check that /bin/sh exists and works',
     )
   const stop = new AbortController()
   let hasStarted = false
@@ -168,7 +168,8 @@ async function run(words: readonly string[], options: Options, context: Context)
     const exitCode = await gated.ended
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
-    if (isGone) context.remark(`this machine holds lock ${attempt} until it has booted and is healthy`)
+    if (isGone)
+      context.remark(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
     const end: LockEnd = isGone
       ? { returned: false }
       : await waitUntilReleased(request, attempt, settleMs, context)
@@ -330,7 +331,9 @@ async function waitUntilReleased(
 ): Promise<LockEnd> {
   let failedCheck: string | undefined
   const over = context.io.timeout(settleMs)
-  context.remark(`waiting until ${self.name} is healthy again; until then it holds lock ${attempt}`)
+  context.remark(
+    `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${attempt}`,
+  )
   while (!over.aborted && !stop.aborted) {
     const status = await ifDaemonAnswers(() => client.status())
     if (status !== null) {
@@ -339,7 +342,7 @@ async function waitUntilReleased(
     }
     await pause(POLL_MS, over, stop)
   }
-  context.remark(`${self.name} still holds lock ${attempt}, and releases it once it is healthy`)
+  context.remark(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }
 }
 

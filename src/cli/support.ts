@@ -73,7 +73,7 @@ async function support(
       throw error
     })
   if (status === null) {
-    remark('no daemon answers here: the archive only has this machine')
+    remark('no daemon answers on this machine, so the archive contains only local diagnostics')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
@@ -169,7 +169,7 @@ async function write(path: string, content: Buffer): Promise<void> {
     throw new CliError(
       'MUSTER_E_ARCHIVE',
       `cannot write ${path}: ${why}`,
-      'name another file: `muster support FILE`',
+      'choose a different output file: `muster support FILE`',
     )
   }
 }

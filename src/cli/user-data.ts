@@ -44,7 +44,7 @@ function packageUrl(text: string): string {
   if (url !== null && ['http:', 'https:'].includes(url.protocol)) return url.href
   throw new UsageError(
     '--url is not an HTTP or HTTPS URL',
-    'put the package on a web server that the machines can reach, and give its URL',
+    'host the muster package on a web server that the machines can reach, and pass the package’s URL',
   )
 }
 

@@ -91,10 +91,7 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   if (certified === null)
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
-    return no(
-      'too many commands are waiting for an answer',
-      'wait for earlier commands to finish, then try again',
-    )
+    return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
   // A node that is blocked from the cluster still forwards commands that an operator signed. The exception is a machine
   // running its recovery OS, which sends nothing but problem reports.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
@@ -338,7 +335,7 @@ function answerProposals(step: Step): void {
         id,
         refused ??
           no(
-            'the command was not applied, because another change came first',
+            'the command was not applied, because a concurrent change was committed first',
             'check `muster status`, then repeat the command',
             true,
           ),
@@ -401,7 +398,7 @@ function liveStateError(
   if (command.verb === 'upgrade' && plan.members.every(({ id }) => factsOf(state, id)?.os == null))
     return no(
       'no machine in this cluster has A/B slots to upgrade',
-      'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log says why muster cannot read the slots',
+      'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log shows why muster cannot read the slots',
     )
   if (command.verb === 'config') {
     const { k3s } = command.settings
@@ -425,7 +422,7 @@ function liveStateError(
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
     return no(
-      `${nameOf(plan, id)} is one of two servers, and the other would be left without a majority`,
+      `${nameOf(plan, id)} is one of two servers, and the remaining server would lose its majority`,
       `first run \`muster node demote ${nameOf(plan, id)}\`; if that server is permanently lost, run \`muster recover\``,
     )
   switch (command.verb) {
@@ -439,7 +436,7 @@ function liveStateError(
         ? null
         : no(
             `${nameOf(plan, id)} cannot be taken out of service now: ${error}`,
-            'bring the other servers back first, then repeat the command',
+            'bring the other servers back online, then repeat the command',
             error === LEARNER_PENDING || plan.act !== null,
           )
     }

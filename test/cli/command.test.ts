@@ -57,11 +57,15 @@ describe('a command that does not exist', () => {
 
 describe('an option before its command', () => {
   it.each([
-    [['--json', 'status'], '--json is before its command', '`muster status --json`'],
-    [['node', '--yes', 'remove', 'rack-3'], '--yes is before its command', '`muster node remove --yes`'],
+    [['--json', 'status'], '--json must come after the command name', '`muster status --json`'],
+    [
+      ['node', '--yes', 'remove', 'rack-3'],
+      '--yes must come after the command name',
+      '`muster node remove --yes`',
+    ],
     [
       ['--socket=/run/x', 'node', 'list'],
-      '--socket=/run/x is before its command',
+      '--socket=/run/x must come after the command name',
       '`muster node list --socket <path>`',
     ],
   ])('%j ends with 2 and shows its place', async (argv, message, hint) => {

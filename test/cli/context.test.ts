@@ -294,7 +294,7 @@ describe('which cluster a verb means', () => {
       expect(ran.stderr).toContain('only works on the machine where you type it')
     }
     await type(['context', 'use', 'shop'])
-    expect((await type(['reset', '--yes'])).stderr).toContain('the cluster shop is chosen')
+    expect((await type(['reset', '--yes'])).stderr).toContain('the remote cluster shop is selected')
     expect([member.daemon.commands, member.daemon.orders]).toEqual([[], []])
   })
 

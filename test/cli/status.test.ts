@@ -301,7 +301,7 @@ describe('muster status with wrong options', () => {
     [['--wait', 'ready', '--timeout', '0s'], '"0s" is not a duration'],
     [['--wait', 'ready', '--timeout', '999h'], '"999h" is not a duration'],
     [['--timeout', '5s'], '--wait ready'],
-    [['--watch', '--wait', 'ready'], 'contradict each other'],
+    [['--watch', '--wait', 'ready'], 'cannot be used together'],
     [['--watch', '--json'], 'muster status --json'],
     [['--jsno'], 'Did you mean --json?'],
     [['extra'], 'too many arguments'],

@@ -181,7 +181,7 @@ nothing stands in the way of the upgrade
     [
       'fewer signatures than images',
       [IMAGE, `arm64=${IMAGE}`, '--signature', '/dev/null'],
-      '2 images and 1 signatures',
+      'images (2) does not match the number of signatures (1)',
     ],
   ])('refuses %s, in words', async ([, words, said]) => {
     const { code, stderr } = await upgrade(...words, '--yes')

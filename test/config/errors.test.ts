@@ -167,23 +167,23 @@ describe('a value', () => {
 
   it('that must never be a server cannot wish to be one', () => {
     expect(faultsIn(muster('role: agent', 'server_preference: prefer'))).toEqual([
-      expect.stringMatching(/^5 muster.server_preference: is prefer, but .*:4: muster.role says that/),
+      expect.stringMatching(/^5 muster.server_preference: is prefer, but .*:4: muster.role specifies that/),
     ])
   })
 
   it('is checked against the others', () => {
     expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
-      '5 muster.max_nodes: is 300, but 10.86.0.0/24 has addresses for 254',
+      '5 muster.max_nodes: is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
     ])
     expect(faultsIn(muster('max_nodes: 2'))).toEqual([
-      '4 muster.max_nodes: leaves room for 2 nodes, but 3 are expected initially',
+      '4 muster.max_nodes: allows only 2 nodes, but 3 are expected initially',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: names 1, but 3 machines are needed to form a cluster of 3',
+      '4 muster.founders: lists only 1, but 3 machines are needed to form a cluster of 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([
-      '4 muster.vpn.cidr: leaves room for 254 nodes, but 300 are expected initially',
+      '4 muster.vpn.cidr: allows only 254 nodes, but 300 are expected initially',
     ])
   })
 })

@@ -107,12 +107,16 @@ describe('a manifest', () => {
 
   it('that is too large is to be split', () => {
     files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
-    expect(errorsOf([write('[shop.yaml]')])).toMatchObject([{ hint: expect.stringContaining('split it') }])
+    expect(errorsOf([write('[shop.yaml]')])).toMatchObject([
+      { hint: expect.stringContaining('split the file') },
+    ])
   })
 
   it('has a name of its own', () => {
     const item = `{name: shop.yaml, checksum: ${HASH}}`
-    expect(faultsIn(`[${item}, ${item}]`)).toEqual([expect.stringContaining('names "shop" twice')])
+    expect(faultsIn(`[${item}, ${item}]`)).toEqual([
+      expect.stringContaining('lists the manifest name "shop" twice'),
+    ])
   })
 
   it('stays in a cluster whose other settings change, where its text is not at hand', () => {

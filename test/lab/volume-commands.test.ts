@@ -135,7 +135,7 @@ it('saves and restores a volume, discards its old copy, and gets its files after
     expect(succeeds('list --deleted')).resolves.toMatch(/^default\/till\n.*\n.* consistent +a +b$/m),
     succeeds(`get till /books ${output}/books`),
     succeeds(`get till pics/[x]/ ${output}/pics`),
-    fails(`get till data/books ${output}/none`, 'has no data/books'),
+    fails(`get till data/books ${output}/none`, 'does not contain data/books'),
     fails(`get other books ${output}/none`, 'no backup of default/other was found'),
     fails(`get till books ${output}`, 'already exists'),
   ])

@@ -214,7 +214,7 @@ export async function sendSettings(
     throw new CliError(
       'MUSTER_E_REFUSED',
       'somebody else changed the settings in the meantime',
-      'run the command again',
+      'run the command again to apply your change to the latest settings',
     )
   const why = reasonFor(changesBetween(current, wanted), options.why)
   return await confirmAndSend(

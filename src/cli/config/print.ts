@@ -61,6 +61,6 @@ async function print(options: Options, context: Context): Promise<void> {
   const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
   const after = isNamed ? 'and list it after' : 'where it is read after'
   context.remark(
-    `Save this as ${file}, ${after} this machine's other files: then they agree with the cluster.`,
+    `Save this as ${file}, ${after} this machine's other files, so that the local configuration matches the cluster.`,
   )
 }

@@ -130,7 +130,7 @@ class ReleaseFiles {
     return new CliError(
       'MUSTER_E_NOT_REACHED',
       message,
-      `check the version; or give the binary as a file: \`muster ${kind} upgrade ./${kind}\`; or set its URL too: distribution.download '{amd64: {url: …, checksum: …}}'`,
+      `check the version; or pass the binary as a file: \`muster ${kind} upgrade ./${kind}\`; or set the download URL: distribution.download '{amd64: {url: …, checksum: …}}'`,
     )
   }
 }

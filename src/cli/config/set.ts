@@ -78,7 +78,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
     command.action((key: string, options: ChangeOptions) => {
       const items = command.args.slice(1)
       if (items.length === 0)
-        throw new UsageError('no item was given', `write \`muster config ${kind} KEY ITEM\``)
+        throw new UsageError('no list item was specified', `use \`muster config ${kind} KEY ITEM\``)
       return change(
         items.map((value) => ({ kind, key: withoutPrefix(key), value })),
         options,
@@ -105,7 +105,7 @@ function keyValuePairs(words: readonly string[]): SettingEdit[] {
     return [{ kind: 'set', key: withoutPrefix(first), value: next }, ...keyValuePairs(others)]
   throw new UsageError(
     `${first} has no value`,
-    `write the value after the key; \`muster config unset ${first}\` resets the key to its default`,
+    `specify the value after the key; \`muster config unset ${first}\` resets the key to its default`,
   )
 }
 

@@ -97,7 +97,7 @@ export async function sendCommand(
     throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       'this node is not in a cluster yet',
-      '`muster status` says what the node is waiting for',
+      '`muster status` shows what the node is waiting for',
     )
   const meant = withIds(command, nodes)
   // To limit replays, the signature covers the cluster generation (`era`) and expires after a few more plan changes.
@@ -232,7 +232,10 @@ export function reasonAndKeyOf(
 ): { readonly why: string | null; readonly key: OperatorKey | null } {
   const why = options.why ?? null
   if (why !== null && (why.trim() === '' || why.length > WHY_MAX)) {
-    throw new UsageError(`--why has ${why.length} characters`, `give a reason of 1 to ${WHY_MAX} characters`)
+    throw new UsageError(
+      `--why has ${why.length} characters, which is not a valid length for a reason`,
+      `specify a reason of 1 to ${WHY_MAX} characters`,
+    )
   }
   return { why, key: context.keyFor(options) }
 }

@@ -46,7 +46,10 @@ export function misplacedOption(
     const early = argv.slice(0, place).find((each) => optionOf(command, each) !== undefined)
     if (early === undefined) continue
     const line = ['muster', ...path, optionOf(command, early)?.flags].join(' ')
-    return new UsageError(`${early} is before its command`, `write it after the command: \`${line}\``)
+    return new UsageError(
+      `the option ${early} must come after the command name`,
+      `move the option: \`${line}\``,
+    )
   }
   // Without `--`, the -c in `muster run --all sh -c true` is parsed as an option of muster.
   const usage = command.usage()

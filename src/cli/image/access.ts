@@ -48,7 +48,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
   if (admitted === null)
     throw new UsageError(
-      'your key cannot be added to the `muster:` block as it is written',
+      'cannot add your operator key to the `muster:` block automatically, because of the block’s YAML layout',
       `add \`remote: {}\` and \`operators: [${operator}]\` to that block manually`,
     )
   const whose = person.behindSudo === null ? 'you' : person.behindSudo.name

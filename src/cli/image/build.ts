@@ -97,7 +97,9 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
-    run.warn('warning: a single machine unlocks its own disk, unless `disk_encryption.tang` names a server')
+    run.warn(
+      'warning: encryption does not protect a single machine, which stores its own disk key, unless `disk_encryption.tang` specifies an unlock server',
+    )
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
   for (const note of admitted?.remarks ?? []) run.warn(note)
@@ -134,7 +136,7 @@ function refuseWithoutRoot({ io }: Context): void {
   if (process.getuid?.() === 0 && io.env.FAKEROOTKEY === undefined) return
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    'only root can build an operating system: its packages install themselves in a chroot',
+    'only root can build an operating system image, because packages are installed in a chroot',
     'run the command with `sudo`',
   )
 }

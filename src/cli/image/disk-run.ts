@@ -149,7 +149,7 @@ export class DiskRun {
     print(
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
-    remark('The disk image contains the token: whoever has the file can join.')
+    remark('The disk image contains the token: anyone who has the file can join the cluster.')
     if (this.#disk.isEncrypted)
       remark(
         'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
@@ -163,7 +163,7 @@ export class DiskRun {
         JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
       )
     )
-      remark('Every machine has all passwords and keys that the cloud-config names.')
+      remark('All passwords and keys that the cloud-config refers to are copied to every machine.')
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
@@ -182,7 +182,7 @@ function architectureOf(word: string): SystemArchitecture {
   if (known !== undefined) return known
   throw new UsageError(
     `unknown architecture --arch ${JSON.stringify(word)}`,
-    `write ${SYSTEM_ARCHITECTURES.join(' or ')}: x86_64 is amd64, and aarch64 is arm64`,
+    `use ${SYSTEM_ARCHITECTURES.join(' or ')}: x86_64 is amd64, and aarch64 is arm64`,
   )
 }
 
@@ -208,6 +208,6 @@ function bytesOf(text: string): number {
   if (factor !== undefined) return Number(count) * factor
   throw new UsageError(
     `--slot ${JSON.stringify(text)} is not a size`,
-    'write a number and its unit, such as 4GB or 4GiB',
+    'specify a number with a unit, such as 4GB or 4GiB',
   )
 }

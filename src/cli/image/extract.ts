@@ -30,7 +30,9 @@ Example:
 export function addImageExtract(image: Command, context: Context): void {
   withJson(image.command('extract'))
     .summary('copy the operating system out of a disk image, without the token')
-    .description('Copies the operating system out of a disk image, into a file that holds no token.')
+    .description(
+      'Copies the operating system out of a disk image, into a file that does not contain the network token.',
+    )
     .argument('<disk>', 'the disk image')
     .argument('<file>', 'the file to write, which must not exist')
     .option(
@@ -53,10 +55,17 @@ async function extract(disk: string, file: string, options: Options, context: Co
     await pipeline(read(), createWriteStream(file, { flags: 'wx', mode: options.withConfig ? 0o600 : 0o666 }))
   } catch (error) {
     if (errorCode(error) === 'EEXIST')
-      throw new UsageError(`${file} already exists`, 'move it away, or name another file')
+      throw new UsageError(
+        `${file} already exists`,
+        'move the existing file, or choose a different output file',
+      )
     await rm(file, { force: true })
     if (error instanceof DiskError) throw error
-    throw new CliError('MUSTER_E_FILE', `cannot write ${file}: ${errorText(error)}`, 'name another place')
+    throw new CliError(
+      'MUSTER_E_FILE',
+      `cannot write ${file}: ${errorText(error)}`,
+      'choose an output path in a writable directory with enough free space',
+    )
   }
   const sha256 = await sha256Of(file)
   if (options.json) return context.printJson({ file, sha256 })

@@ -28,7 +28,9 @@ export async function recoveryKeyFor(
   const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
   if (file === undefined && existsSync(kept)) {
     const publicHalf = readFileSync(kept, 'utf8')
-    remark(`The recovery key is ${recoveryName(publicHalf)}, as before. If you have lost it, delete ${kept}.`)
+    remark(
+      `The image reuses the existing recovery key ${recoveryName(publicHalf)}. If you have lost that key, delete ${kept}.`,
+    )
     return publicHalf
   }
   const publicHalf = file === undefined ? await typedBack(network, io) : inFile(file, person)
@@ -36,7 +38,7 @@ export async function recoveryKeyFor(
   writeDurablySync(kept, publicHalf)
   giveTo(person, kept)
   remark(
-    `Keep the recovery key ${recoveryName(publicHalf)}${file === undefined ? '' : ` in ${file}`} away from the machines. muster has no copy.`,
+    `Store the recovery key ${recoveryName(publicHalf)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
   )
   return publicHalf
 }
@@ -53,7 +55,7 @@ function inFile(file: string, person: Person): string {
   } catch (error) {
     throw new UsageError(
       `--recovery-key ${file}: ${errorText(error)}`,
-      'name a file that has only the key, or a new file',
+      'specify a file that contains only the recovery key, or a new file for a generated key',
     )
   }
   throw new ConfigError(issues)
@@ -62,8 +64,8 @@ function inFile(file: string, person: Person): string {
 async function typedBack(network: string, io: Io): Promise<string> {
   if (io.stdin.isTTY !== true)
     throw new UsageError(
-      '`disk_encryption` needs a recovery key, and there is no terminal to show it on',
-      'add --recovery-key FILE: the key is written there',
+      '`disk_encryption` needs a recovery key, and there is no terminal to display the key',
+      'add --recovery-key FILE to save the key to a file',
     )
   const key = newRecoveryKey()
   const name = recoveryName(recoveryPair(key).publicHalf)
@@ -74,7 +76,11 @@ async function typedBack(network: string, io: Io): Promise<string> {
     io.stderr.write(CLEAR_SCREEN)
     const typed = await askFirst('Type the recovery key, or an earlier one that you want to keep:', io)
     if (typed === '')
-      throw new CliError('MUSTER_E_DECLINED', 'nothing was built', 'type the key, or add --recovery-key FILE')
+      throw new CliError(
+        'MUSTER_E_DECLINED',
+        'no recovery key was entered, so nothing was built',
+        'enter the recovery key at the prompt, or add --recovery-key FILE',
+      )
     try {
       return recoveryPair(typed).publicHalf
     } catch (error) {

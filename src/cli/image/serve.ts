@@ -111,7 +111,9 @@ async function serve(path: string, options: Options, context: Context): Promise<
     .finally(() => questions?.close())
   remark('ended')
   if (begun.size > 0)
-    remark(`not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`)
+    remark(
+      `these machines are not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`,
+    )
   await advise()
 }
 
@@ -138,7 +140,7 @@ export function clusterIn(cloudConfig: string, remark: (text: string) => void): 
     if (!(error instanceof ConfigError)) throw error
     const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')
     remark(
-      `this muster cannot read the image’s configuration (${why}): it installs the machines, but cannot show them join, or keep --dhcp from giving out their shared address`,
+      `this muster version cannot read the image’s configuration (${why}). It still installs the machines, but cannot show them joining the cluster, and --dhcp may lease the cluster’s shared address`,
     )
     return null
   }

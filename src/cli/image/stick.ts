@@ -74,9 +74,11 @@ async function make(
     context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
-  remark('It contains the token: whoever has the USB stick can join, and read any Secrets in its manifests.')
   remark(
-    'When a machine’s console shows the cluster, run this with the name and address shown there, and compare the ID:',
+    'The USB stick contains the token: anyone who has the stick can join the cluster and read any Secrets in its manifests.',
+  )
+  remark(
+    'When a machine’s console shows the cluster, run this command with the name and address from the console, and verify the node ID:',
   )
   remark('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
 }

@@ -28,6 +28,6 @@ export function addWipeTarget(text: string, before: readonly string[]): readonly
   if (mistake === undefined && SERIAL.test(name)) return [...before, name]
   throw new UsageError(
     `--wipe ${JSON.stringify(text)} ${mistake ?? 'is neither a MAC address nor the serial number of a disk'}`,
-    'copy the option from the machine’s screen; a MAC address looks like 52:54:00:12:34:56',
+    'copy the --wipe value from the target machine’s console; a MAC address looks like 52:54:00:12:34:56',
   )
 }

@@ -26,7 +26,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
       `${name} is not a disk image that supports --with-config`,
-      'build the image with `muster image build` of this release, or leave out --with-config',
+      'build the image with `muster image build` of this release, or omit --with-config',
     )
   const work = await mkdtemp(join(tmpdir(), 'muster-config-'))
   try {
@@ -38,7 +38,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
     if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken))
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
-        `a file or command in the cloud-config of ${name} has a token, which must not be uploaded`,
+        `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded`,
         'keep the token only in the `muster:` block, and rebuild the image',
       )
     // Fail early: an encrypted machine would also reject this configuration, but only after the upload.

@@ -71,7 +71,7 @@ function keyOf(text: string): NodeId {
   if (/^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/.test(key)) return nodeId(key)
   throw new UsageError(
     `${JSON.stringify(text)} is not a public key`,
-    'public keys begin with 12D3KooW: `muster operator public FILE` prints that of a private key',
+    'public keys begin with 12D3KooW: `muster operator public FILE` prints the public key for a private key',
   )
 }
 
@@ -89,7 +89,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   if (writtenKeys(after).length > KEYS_MAX) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `there are ${KEYS_MAX} keys already, of operators and readers`,
+      `the cluster already has the maximum of ${KEYS_MAX} operator and read-only keys`,
       'remove a key first: `muster operator list` shows all keys',
     )
   }
@@ -110,7 +110,7 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
   await change({ before, after }, question, 'removed', key, options, context)
   context.remark(
-    'If `operators` in a configuration file has this key, remove it there too: `muster config apply` would allow it again.',
+    'If a configuration file lists this key under `operators`, remove it there too. Otherwise `muster config apply` authorizes the key again.',
   )
 }
 
@@ -122,7 +122,7 @@ export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[
   if (context.cluster() === null || before.length === 0 || after.length > 0) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    'this is the last operator’s key: nobody could manage the cluster remotely any more',
+    'cannot remove the last operator’s key remotely, because that would disable remote management of the cluster',
     'add another operator first, or remove this key on a server',
   )
 }
@@ -151,7 +151,7 @@ async function change(
       throw new CliError(
         'MUSTER_E_REFUSED',
         'somebody else changed the keys in the meantime',
-        'look at `muster operator list`, and run the command again',
+        'review the keys with `muster operator list`, and run the command again',
       )
   }
   const settings = { operators: writtenKeys(after) }
@@ -166,7 +166,10 @@ async function change(
 function reasonIn({ why }: CommandOptions): string {
   if (why === undefined) return ''
   if (why.trim() !== '' && why.length <= REASON_MAX) return `: ${why}`
-  throw new UsageError(`--why has ${why.length} characters`, `give a reason of 1 to ${REASON_MAX} characters`)
+  throw new UsageError(
+    `--why has ${why.length} characters, which is not a valid length for a reason`,
+    `specify a reason of 1 to ${REASON_MAX} characters`,
+  )
 }
 
 async function authorizedKeys(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
@@ -183,7 +186,7 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const { operators, readers } = await authorizedKeys(options, context)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers })
   if (operators.length + readers.length === 0)
-    return context.print('no keys: only root on the servers can manage the cluster')
+    return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
   const mark = (key: NodeId): string => (key === own ? 'this is yours' : '')
   const rows = [

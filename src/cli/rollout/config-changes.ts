@@ -30,13 +30,13 @@ export async function configChanges(
     if (foreign !== null)
       throw new UsageError(
         `${file.name} has the accounts and the network of ${foreign}, and this cluster is ${cluster.network}`,
-        'build an image from this cluster’s file, or leave out --with-config',
+        'build an image from this cluster’s cloud-config, or omit --with-config',
       )
   }
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
   if (others.some((other) => changesBetween(other, after).length > 0))
     throw new UsageError(
-      'these images have different cloud-configs',
+      'the specified images were built from different cloud-configs',
       'build all images from the same cloud-config',
     )
   const limited = limitConcurrency(CONCURRENCY)

@@ -72,8 +72,8 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     command(_, flags) {
       if (flags.has('restore-snapshot') && flags.has('keep-datastore'))
         throw new UsageError(
-          '--restore-snapshot and --keep-datastore contradict each other',
-          'give one of them',
+          '--restore-snapshot and --keep-datastore cannot be used together',
+          'specify only one of these options',
         )
       return {
         verb: 'rollout',

@@ -119,7 +119,10 @@ function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
 async function status(options: StatusOptions, context: Context): Promise<void> {
   const { json, watch: isWatching, os = false } = options
   if (isWatching && json)
-    throw new UsageError('--json cannot be combined with --watch', 'poll with --json instead')
+    throw new UsageError(
+      '--json cannot be combined with --watch',
+      'to monitor from a script, run the command repeatedly with only --json',
+    )
   const client = context.connect(options)
   if (isWatching) return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT : ROLLOUT), os)
   const document = withOsRollout(await client.status(), os)

@@ -36,7 +36,7 @@ export async function sendFile(
   const { sha256, size } = measured ?? (await measure(file))
   const wanted = { sha256, size, form: file.form, isSigned }
   let bytes = arrived(await client.upload(wanted), file)
-  if (bytes === wanted.size) context.remark('the cluster has this file already')
+  if (bytes === wanted.size) context.remark('skipping the upload: the cluster has this file already')
   else if (bytes > 0) context.remark(`${inMebibytes(bytes)} were already uploaded; sending the rest`)
   using progress = progressOf(wanted.size, context)
   const sender = new PieceSender(client, wanted)
@@ -52,8 +52,8 @@ export async function sendFile(
     if (bytes === offset && bytes < wanted.size)
       throw new CliError(
         'MUSTER_E_REFUSED',
-        `${file.name} changed while it was sent`,
-        'run the command again',
+        `${file.name} changed while it was being uploaded`,
+        'wait until the file is completely written, then run the command again',
       )
   }
   return `upload:${wanted.sha256}`

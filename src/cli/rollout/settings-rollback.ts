@@ -43,7 +43,7 @@ export async function rollBackSettings(
   const other = ['restore-snapshot', 'keep-datastore'].find((flag) => flags.has(flag))
   if (other !== undefined)
     throw new UsageError(
-      `--${other} is for the operating system, and the last rollout changed settings`,
+      `--${other} applies only to operating system rollouts, but the last rollout changed settings`,
       'remove that option, or select the operating system rollout with --os',
     )
   await changeSettings(back.current, back.wanted, { ...options, ...ROLLBACK }, context)

@@ -144,12 +144,12 @@ export function addUpgrade(program: CliCommand, context: Context): void {
 
 export function parseWholeNumber(text: string): number {
   if (/^[0-9]{1,3}$/.test(text)) return Number(text)
-  throw new InvalidArgumentError('give a whole number')
+  throw new InvalidArgumentError('specify a whole number')
 }
 
 function parseVersionName(version: string): string {
   if (version.length > 0 && version.length <= VERSION_MAX) return version
-  throw new InvalidArgumentError(`give a version of 1 to ${VERSION_MAX} characters`)
+  throw new InvalidArgumentError(`specify a version of 1 to ${VERSION_MAX} characters`)
 }
 
 async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
@@ -173,7 +173,7 @@ async function withConfigs(planned: PlannedUpgrade, options: Options, context: C
   if (planned.files.length === 0)
     throw new UsageError(
       '--with-config requires a disk image on this computer',
-      'name the file that `muster image build` made',
+      'pass the path of a disk image created by `muster image build`',
     )
   const files = await Promise.all(
     planned.files.map(async (one) => ({ ...one, file: await withConfig(one.file) })),
@@ -212,8 +212,8 @@ export async function planUpgrade(
   const signatures = (options.signature ?? []).map(readSignature)
   if (signatures.length > 0 && signatures.length !== words.length) {
     throw new UsageError(
-      `${words.length} images and ${signatures.length} signatures were given`,
-      'give one signature for each image, in their order',
+      `the number of images (${words.length}) does not match the number of signatures (${signatures.length})`,
+      'pass one signature for each image, in the same order as the images',
     )
   }
   const policy = policyOf(options)
@@ -222,7 +222,10 @@ export async function planUpgrade(
   const files = words.some(isPath) ? await filesToSend(words, signatures, options) : []
   const isGiven = source === null && files.length === 0
   if (source === null && files.length !== 1 && options.arch !== undefined)
-    throw new UsageError('--arch requires a container image', 'write ARCH= before each image')
+    throw new UsageError(
+      '--arch requires a container image',
+      'for other image types, prefix each image with ARCH= instead',
+    )
   const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
   const order = upgradeOrder(await context.connect(options).status(), policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
@@ -249,8 +252,8 @@ async function filesToSend(
     (!words.every(isPath) || named.includes(undefined) || new Set(named).size < words.length)
   )
     throw new UsageError(
-      'several images must all be files or all be URLs, each for another architecture',
-      'such as amd64=shop-12.img arm64=shop-12-arm64.img',
+      'multiple images must be either all files or all URLs, with one image per architecture',
+      'for example: amd64=shop-12.img arm64=shop-12-arm64.img',
     )
   const files: FileToSend[] = []
   for (const [i, word] of words.entries()) {
@@ -298,7 +301,7 @@ export async function resolveTarget(
   for (const { file, ...wanted } of files) {
     const sent = await sendFile(file, wanted.signature !== null, client, context)
     context.remark(
-      file.form === 'container' ? 'making the image; a large one takes minutes' : 'checking the image',
+      file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
     )
     const answer = await client.image({ ...wanted, source: sent })
     if (!answer.ok) {
@@ -312,7 +315,7 @@ export async function resolveTarget(
     return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
   if (source === null) return target
   if (!source.startsWith('ref:'))
-    context.remark(`resolving ${source} and making the image; a large one takes minutes`)
+    context.remark(`resolving ${source} and building the image, which can take several minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
   const answer = await client.image(wanted)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
@@ -337,7 +340,7 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'write the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]URL@sha256:DIGEST for a file elsewhere, with an http, https or file URL and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own tool',
+    'specify the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]URL@sha256:DIGEST for a remote file, with an http, https or file URL and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own update tool',
   )
 }
 
@@ -346,7 +349,7 @@ function readSignature(path: string): string {
     return readFileSync(path, 'utf8')
   } catch (error) {
     const why = errorText(error)
-    throw new UsageError(`the signature cannot be read: ${why}`, 'check the path')
+    throw new UsageError(`the signature cannot be read: ${why}`, 'check the path of the signature file')
   }
 }
 

@@ -67,7 +67,7 @@ async function serviceState(): Promise<ScreenFacts['muster']> {
     if (isStarting) return { kind: 'starting' }
     return {
       kind: 'away',
-      why: { message: 'it was stopped', hint: 'run `systemctl start muster`, or reboot' },
+      why: { message: 'the service was stopped', hint: 'run `systemctl start muster`, or reboot' },
     }
   }
   const log = [
@@ -78,7 +78,10 @@ async function serviceState(): Promise<ScreenFacts['muster']> {
     '--lines=50',
   ]
   const why = complaintIn(lastRunIn((await runProgram('journalctl', log, PROGRAM)).stdout))
-  return { kind: 'away', why: why ?? { message: 'it failed', hint: '`journalctl -u muster` says why' } }
+  return {
+    kind: 'away',
+    why: why ?? { message: 'the service failed', hint: '`journalctl -u muster` shows the cause' },
+  }
 }
 
 const entrySchema = z.object({ MESSAGE: z.string().catch(''), _STREAM_ID: z.string() })
@@ -110,6 +113,6 @@ function cloudConfigError(): Explanation | null {
   if (errors.length === 0) return null
   return {
     message: 'cloud-init reported errors',
-    hint: '`sudo cloud-init status --long` says what failed',
+    hint: '`sudo cloud-init status --long` shows what failed',
   }
 }

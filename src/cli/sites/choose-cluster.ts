@@ -38,11 +38,14 @@ export async function chooseCluster(
   if (named !== undefined && (!asksDaemon || here !== undefined)) {
     throw new UsageError(
       `\`muster ${path}\` only works on the machine where you type it, not with --cluster`,
-      'leave --cluster out, or log in to the machine where the command should run',
+      'omit --cluster, or log in to the machine where the command should run',
     )
   }
   if (named !== undefined && socket !== undefined)
-    throw new UsageError('--cluster and --socket contradict each other', 'use one of them')
+    throw new UsageError(
+      '--cluster and --socket cannot be used together',
+      'specify only one of these options',
+    )
   if (!asksDaemon || socket !== undefined || here === 'always') return
   const file = contextsPath(context.io)
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
@@ -54,7 +57,7 @@ export async function chooseCluster(
   if (name === null) return
   if (here === 'never') {
     throw new UsageError(
-      `\`muster ${path}\` only works on the machine where you type it, and the cluster ${name} is chosen`,
+      `\`muster ${path}\` only works on the machine where you type it, but the remote cluster ${name} is selected`,
       named === undefined && env.MUSTER_CLUSTER
         ? 'log in to the target machine; to run the command locally, unset MUSTER_CLUSTER'
         : 'log in to the target machine; to run the command locally, first run `muster context use` without a name',
@@ -69,7 +72,7 @@ export async function chooseCluster(
       faulty.get(name) ??
       misnamed?.[1] ??
       new UsageError(
-        `${file} has no cluster ${name}`,
+        `the contexts file ${file} has no cluster ${name}`,
         all.size === 0
           ? '`muster context add NAME ADDRESS --key FILE` adds a cluster'
           : nearest(name, [...all.keys()], 'clusters'),
@@ -81,7 +84,7 @@ export async function chooseCluster(
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `this computer knows no machine of ${name} yet, so it cannot connect`,
+      `cannot connect to the cluster ${name}, because its context does not list any machines yet`,
       `\`muster image serve\` adds the machines that it installs; to add running machines: \`${add.join(' ')}\``,
     )
   }

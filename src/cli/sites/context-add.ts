@@ -58,7 +58,7 @@ async function add(
   if (!CONTEXT_NAME.test(name))
     throw new UsageError(
       `${JSON.stringify(name)} is not a valid name`,
-      'use up to 64 of A-Z, a-z, 0-9, ., _ and -',
+      'use up to 64 characters from A-Z, a-z, 0-9, ., _ and -',
     )
   const addresses = words.map(parseMemberAddress)
   const isAsked = options.yes !== true && options.member === undefined
@@ -83,7 +83,7 @@ async function add(
     throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       `${address} is not in a cluster yet`,
-      'try again once `muster status` there says that the cluster is formed',
+      'try again when `muster status` on that machine shows that the cluster has formed',
     )
   }
   const site: ClusterContext = withStatus(
@@ -102,8 +102,8 @@ async function add(
   if (!options.json) context.print(membersTable(status, id, address))
   if (isAsked && context.io.stdin.isTTY !== true)
     throw new UsageError(
-      'this needs confirmation, and there is no terminal',
-      `compare the ID with the machine’s own, and add --member ${id}; or add --yes`,
+      'this command requires confirmation, but there is no terminal to prompt on',
+      `compare the displayed node ID with the machine’s own, and add --member ${id}; or add --yes to skip the check`,
     )
   if (isAsked)
     await confirm(

@@ -35,7 +35,7 @@ export function addContext(program: Command, context: Context): Command {
   withJson(group.command('use'))
     .argument('[cluster]', 'the new default cluster; omit it to use the local daemon')
     .summary('choose the default cluster')
-    .description('Chooses the cluster for commands without --cluster.')
+    .description('Sets the default cluster for commands that are run without --cluster.')
     .addHelpText('after', HELP)
     .action((name: string | undefined, options: JsonOption) => use(name ?? null, options, context))
   withJson(group.command('remove'))
@@ -52,7 +52,8 @@ function list({ json }: JsonOption, { io, terminal, print, printJson, remark }: 
   for (const { message } of faulty.values()) remark(plain(message))
   const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) printJson({ apiVersion: 'muster/v1', contexts: shown })
-  else if (shown.length === 0) print('none yet: `muster context add NAME ADDRESS --key FILE` adds one')
+  else if (shown.length === 0)
+    print('no clusters are registered: add one with `muster context add NAME ADDRESS --key FILE`')
   else print(listed(all, current, terminal))
 }
 

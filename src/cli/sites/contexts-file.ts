@@ -271,7 +271,7 @@ function textOf(path: string): string | null {
     const { mode, size } = fstatSync(file)
     if ((mode & 0o022) !== 0)
       throw new UsageError(
-        `${path} can be written by others, who could add machines to trust`,
+        `${path} is writable by other users, who could add their own machines as trusted cluster members`,
         `chmod 600 ${path}`,
       )
     if (size > BYTES_MAX) throw unusableFile(path, 'it is too large')
@@ -324,7 +324,7 @@ export async function changeContexts(
     throw new CliError(
       'MUSTER_E_CONTEXTS',
       `${path} cannot be written (${errorCode(error) ?? errorText(error)})`,
-      'name another file with MUSTER_CONTEXTS',
+      'set MUSTER_CONTEXTS to the path of a writable file',
     )
   }
 }

@@ -19,6 +19,6 @@ export function parseMemberAddress(text: string): MemberAddress {
   if (host !== undefined && isHost && port > 0 && port < 65_536) return { host, port }
   throw new UsageError(
     `${JSON.stringify(text)} is not an address`,
-    `write HOST or HOST:PORT, such as 192.0.2.11 or rack-1.example:${PORT}`,
+    `use HOST or HOST:PORT, such as 192.0.2.11 or rack-1.example:${PORT}`,
   )
 }

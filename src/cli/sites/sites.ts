@@ -43,7 +43,7 @@ export function addSites(program: Command, context: Context): void {
   withJson(program.command('sites'))
     .helpGroup(HELP_GROUPS.monitoring)
     .summary('show the state of all your clusters')
-    .description('Shows the state of every cluster of `muster context list` in one table.')
+    .description('Shows the state of all registered clusters (see `muster context list`) in one table.')
     .option('--watch', 'refresh the table every few seconds, until Ctrl-C')
     .addHelpText('after', HELP)
     .action((options: Options) => sites(options, context))
@@ -64,7 +64,8 @@ export interface SiteSummary {
 }
 
 async function sites({ json, watch }: Options, context: Context): Promise<void> {
-  if (watch && json) throw new UsageError('--json cannot be combined with --watch', 'leave one of them out')
+  if (watch && json)
+    throw new UsageError('--json cannot be combined with --watch', 'specify only one of these options')
   const { io, print, printJson, terminal } = context
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print

@@ -184,7 +184,7 @@ export function healthLines(
   if (health === null) return []
   // Report unknown app health explicitly, because a missing line would suggest that all is well.
   const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
-  const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not answered yet')] as const] : []
+  const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
   const { unanswered = [], risks = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')

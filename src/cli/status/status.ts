@@ -56,7 +56,10 @@ export function addStatus(program: Command, context: Context): void {
 function parseStage(text: string): NodeStage {
   const stage = STAGES.find((known) => known === text)
   if (stage !== undefined) return stage
-  throw new UsageError(`${JSON.stringify(text)} is not a stage`, nearest(text, STAGES, 'stages'))
+  throw new UsageError(
+    `${JSON.stringify(text)} is not a stage that --wait supports`,
+    nearest(text, STAGES, 'stages'),
+  )
 }
 
 async function status(options: Options, context: Context): Promise<void> {
@@ -65,7 +68,7 @@ async function status(options: Options, context: Context): Promise<void> {
     throw new UsageError('--timeout needs --wait', 'add --wait ready')
   }
   if (watch && wait !== undefined)
-    throw new UsageError('--watch and --wait contradict each other', 'use one of them')
+    throw new UsageError('--watch and --wait cannot be used together', 'specify only one of these options')
   if (watch && json) {
     throw new UsageError('--json cannot be combined with --watch', 'poll `muster status --json` instead')
   }

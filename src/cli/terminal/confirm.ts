@@ -7,7 +7,10 @@ import { readLine } from './stdin.ts'
 
 export function requireTerminalOrYes({ stdin }: Io): void {
   if (stdin.isTTY === true) return
-  throw new UsageError('this needs confirmation, and there is no terminal', 'add --yes')
+  throw new UsageError(
+    'this command requires confirmation, but there is no terminal to prompt on',
+    'add --yes to skip the confirmation',
+  )
 }
 
 export async function confirm(question: string, io: Io): Promise<void> {
@@ -18,7 +21,11 @@ export async function confirm(question: string, io: Io): Promise<void> {
 export const isYes = (answer: string): boolean => /^y(es)?$/i.test(answer)
 
 export const declined = (): CliError =>
-  new CliError('MUSTER_E_DECLINED', 'nothing was changed', 'answer y, or add --yes')
+  new CliError(
+    'MUSTER_E_DECLINED',
+    'nothing was changed',
+    'to confirm the operation, answer y at the prompt or add --yes',
+  )
 
 /** Prompts like `ask`, but keeps stdin open for a further prompt. */
 export function askFirst(question: string, io: Io): Promise<string> {

@@ -11,6 +11,6 @@ export function parseDuration(text: string): number {
   if (ms !== null && ms > 0 && ms <= DURATION_MAX_MS) return ms
   throw new UsageError(
     `${JSON.stringify(text)} is not a duration${ms === null ? '' : ' from 1ms to a week'}`,
-    'write numbers with ms, s, m, h or d, such as 90s, 5m or 1h30m',
+    'use numbers with the units ms, s, m, h or d, such as 90s, 5m or 1h30m',
   )
 }

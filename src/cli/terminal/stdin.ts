@@ -29,4 +29,7 @@ export async function readLine(input: Input, isWanted = (_line: string): boolean
 }
 
 const tooLong = (): UsageError =>
-  new UsageError(`the standard input is longer than ${INPUT_MAX} characters`, 'check what you pipe into it')
+  new UsageError(
+    `the standard input is longer than ${INPUT_MAX} characters`,
+    'check that you are piping the correct file into the command',
+  )

@@ -65,12 +65,13 @@ const describe = ({
 
 async function tokenOf(text: string | undefined, options: Options, context: Context): Promise<Token> {
   if (text !== undefined && options.file !== undefined) {
-    throw new UsageError('there are two tokens: an argument and --file', 'use one of them')
+    throw new UsageError(
+      'there are two tokens: one was passed as an argument and one with --file',
+      'pass the token in only one way',
+    )
   }
   if (text !== undefined && text !== '-') {
-    context.remark(
-      'warning: others can see arguments (ps): give the token on the standard input or with --file',
-    )
+    context.remark('warning: others can see arguments (ps): pass the token on standard input or with --file')
     return tokenOfArgument(text, context)
   }
   const file = text ?? options.file

@@ -49,8 +49,10 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
     context.remark(
       'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
     )
-  context.remark('This is a secret: whoever has it can join. Put it into the configuration of every machine.')
   context.remark(
-    'Once the cluster is formed, hand out pinned tokens (`muster token pin`), which only join that cluster.',
+    'This is a secret: anyone who has the token can join the cluster. Put it into the configuration of every machine.',
+  )
+  context.remark(
+    'Once the cluster is formed, give new machines pinned tokens (`muster token pin`), which can only join that cluster.',
   )
 }

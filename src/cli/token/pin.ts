@@ -61,7 +61,9 @@ async function pin(options: Options, context: Context): Promise<void> {
   if (options.json)
     context.printJson({ token: text, expect: pinned.expect, network: pinned.network, pin: pinned.pin })
   else context.print(text)
-  context.remark(`This is a secret. It joins only cluster ${genesis.slice(0, 12)} of ${token.network}.`)
+  context.remark(
+    `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
+  )
 }
 
 /**
@@ -75,7 +77,7 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
     if (generation > 0)
       throw new CliError(
         'MUSTER_E_REFUSED',
-        'the token was rotated, and this machine does not know the new one',
+        'the token was rotated, and this machine does not know the new token',
         'run the command on a server of the cluster',
       )
     if (context.cluster() !== null)
@@ -96,13 +98,13 @@ async function genesisOfDaemon(options: Options, token: Token, context: Context)
     throw new CliError(
       'MUSTER_E_PINNED',
       `the daemon belongs to the network ${cluster.network}, but the token belongs to ${foreign}`,
-      'give the token of that network, or the right --genesis',
+      'pass the token of the daemon’s network, or specify the cluster ID with --genesis',
     )
   }
   if (cluster.id !== null) return cluster.id
   throw new CliError(
     'MUSTER_E_NOT_FOUNDED',
     'there is no cluster yet to pin the token to',
-    'wait for it with `muster status --wait ready`, or give --genesis',
+    'wait for the cluster with `muster status --wait ready`, or specify the cluster ID with --genesis',
   )
 }

@@ -78,8 +78,8 @@ async function tokenAfter(generation: number, client: DaemonClient): Promise<str
     if (performance.now() >= until)
       throw new CliError(
         'MUSTER_E_REFUSED',
-        'the tokens are rotated, but this node does not know the new one yet',
-        'run `muster token pin` in a moment, or on a server',
+        'the tokens were rotated, but this node does not know the new token yet',
+        'to print the new token, run `muster token pin` in a moment, or on a server',
       )
     await sleep(PAUSE_MS)
   }

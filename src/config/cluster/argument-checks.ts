@@ -50,7 +50,11 @@ export function startErrors(
     const before = args[index - 1] ?? ''
     if (!argument.startsWith('-') && !FLAG_WITHOUT_VALUE.test(before)) {
       const message = `must begin with --, or be the value of the item before it, not ${shown(argument)}`
-      errors.push({ ...place, message, hint: `write it as ${kind} expects it, such as --disable=traefik` })
+      errors.push({
+        ...place,
+        message,
+        hint: `write the argument in the form that ${kind} expects, such as --disable=traefik`,
+      })
     }
     const conflict = before === '--kubelet-extra-args' ? null : reserved(kind, argument, args[index + 1])
     if (conflict === null) continue

@@ -159,11 +159,14 @@ function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   if (first.startsWith('token'))
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
   if (['expect', 'founders', 'settle'].includes(first))
-    return { message: 'had an effect only when the cluster was formed', hint: 'nothing needs to be done' }
+    return {
+      message: 'applies only when a cluster is first formed, so changing it has no effect',
+      hint: 'nothing needs to be done',
+    }
   if (key === 'distribution.bin')
     return { message, hint: '`muster k3s upgrade FILE` installs a different binary on all machines' }
   return {
     message,
-    hint: 'set it in that machine’s own file, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',
+    hint: 'set this key in the machine’s local configuration, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',
   }
 }

@@ -45,7 +45,7 @@ function yamlOf(key: string, word: string): Node {
 
 export function listWith(kind: 'add' | 'remove', key: string, word: string, before: unknown): YAMLSeq {
   if (!acceptsType(key, []))
-    return refuse(key, 'is not a list', `\`muster config set ${key} VALUE\` changes it`)
+    return refuse(key, 'is not a list', `use \`muster config set ${key} VALUE\` to change this setting`)
   const items = isSeq(before) ? (before.items as Node[]) : []
   const isText = !acceptsType(key, [{}]) && !word.trimStart().startsWith('[')
   const node = isText ? new Scalar(word) : yamlOf(key, word)

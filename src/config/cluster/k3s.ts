@@ -92,8 +92,8 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
     {
       code: 'listen.ingress',
       severity: 'warning',
-      message: `muster.listen: once k3s runs, its ingress takes the port of ${taken}, and nobody can reach muster there`,
-      hint: 'write `args: ["--disable=traefik"]` under muster.distribution, or let muster listen on another port',
+      message: `muster.listen: once k3s runs, its ingress takes the port of ${taken}, so muster becomes unreachable on that port`,
+      hint: 'set `args: ["--disable=traefik"]` under muster.distribution, or change the port in muster.listen',
     },
   ]
 }
@@ -152,7 +152,7 @@ export function checkedKubernetes(
     errors.push({
       ...muster.place('distribution.download'),
       message: `says where to get ${kind}, but muster.distribution.version does not say which release it is`,
-      hint: 'set the version to that release: rollouts rely on it',
+      hint: 'set the version of the downloaded release, which rollouts need',
     })
   }
   if (errors.length > before) return null
@@ -168,7 +168,7 @@ export function checkedKubernetes(
       issue?.code === 'too_big'
         ? `has more than ${issue.maximum} ${unit}`
         : (issue?.message ?? 'does not fit into the cluster’s plan'),
-    hint: 'every member stores these settings: shorten arguments, variables, rules and URLs',
+    hint: 'these settings have a size limit because every member stores them: shorten arguments, variables, rules and URLs',
   })
   return null
 }
@@ -281,7 +281,7 @@ function readKubevip(
       errors.push({
         ...muster.place(`distribution.kubevip.${named}`),
         message: 'has no effect without distribution.kubevip.eip',
-        hint: 'set eip to the address that moves between the servers',
+        hint: 'set eip to the virtual IP address that the servers share',
       })
     }
     return null

@@ -35,11 +35,14 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     if (called === undefined) return refuse('has no name', 'add a short name, such as shop')
     const kept = manifestName(called)
     if (kept === '')
-      return refuse(`cannot be named ${shown(called)}`, 'use a name with letters, such as shop')
+      return refuse(`cannot be named ${shown(called)}`, 'use a name that contains letters, such as shop')
     const at = muster.place(`distribution.manifests.${index}.checksum`)
     if (file === undefined && content === undefined) {
       if (checksum === undefined)
-        return refuse('has no checksum: muster verifies every download', 'add checksum: the hash of the file')
+        return refuse(
+          'has no checksum: muster verifies every download',
+          'add a checksum key with the SHA-256 of the file',
+        )
       const sha256 = readChecksum(checksum, called, at, errors)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
@@ -79,8 +82,8 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
   if (duplicate !== undefined)
     errors.push({
       ...muster.place('distribution.manifests'),
-      message: `names ${shown(duplicate.name)} twice`,
-      hint: 'give each manifest its own name; `muster app apply FILE` updates one that the cluster has',
+      message: `lists the manifest name ${shown(duplicate.name)} twice`,
+      hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
   return all.length === 0 ? {} : { manifests: all }
 }

@@ -55,7 +55,7 @@ export function readTokenFile(
     errors.push({
       ...place,
       message: 'is a token, not the name of a file',
-      hint: 'write the token into a file, and name that file here',
+      hint: 'save the token in a file, and set this key to the file’s path',
     })
     return null
   }
@@ -89,7 +89,7 @@ export function publicFileWarnings(
 const readableByAll = (file: string): HostProblem => ({
   code: 'config.token-readable',
   severity: 'warning',
-  message: `${file} holds the network token, and every user of this machine can read it`,
+  message: `${file} contains the network token, and every user of this machine can read it`,
   hint: `chmod 600 ${file}`,
 })
 
@@ -109,7 +109,11 @@ export function readToken(
     try {
       const token = parseToken(text)
       if (isExample(token))
-        warn('config.weak-token', 'this is the token from the examples, which everyone knows', NEW_TOKEN_HINT)
+        warn(
+          'config.weak-token',
+          'this token is copied from the examples, so it is publicly known',
+          NEW_TOKEN_HINT,
+        )
       return { token, isForeign: false, former: [] }
     } catch (error) {
       if (!(error instanceof TokenError)) throw error
@@ -125,7 +129,7 @@ export function readToken(
   warn(
     'config.edgevpn-token',
     'this is an EdgeVPN token: muster uses its secret, but cannot talk to nodes that run EdgeVPN',
-    `use it only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
+    `use this token only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
   )
   if (foreign.missing.length > 0) {
     const message = `parts of the token are missing (${foreign.missing.join(', ')}): it was cut off`
@@ -147,7 +151,7 @@ export function readToken(
   if (networkId !== null && network !== networkId) {
     warn(
       'config.network-name',
-      `muster calls this network ${network}: names can have only a-z, 0-9 and -, and at most 63 characters`,
+      `the network name was normalised to ${network}, because names are limited to 63 characters from a-z, 0-9 and -`,
       'nothing needs to be done: every machine derives the same name',
       kairos?.place('p2p.network_id'),
     )

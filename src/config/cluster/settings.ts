@@ -42,8 +42,8 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     const isOwn = values.max_nodes !== undefined
     errors.push({
       ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
-      message: `leaves room for ${maxNodes} nodes, but ${expect} are expected initially`,
-      hint: isOwn ? 'raise it' : 'use a larger range',
+      message: `allows only ${maxNodes} nodes, but ${expect} are expected initially`,
+      hint: isOwn ? 'increase max_nodes' : 'use a larger address range',
     })
   }
   if (typeof servers === 'number' && servers > expect) {
@@ -51,7 +51,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
       code: 'config.servers',
       severity: 'warning',
       message: `${servers} servers are configured, but only ${expect} machines are expected initially: there will be fewer servers`,
-      hint: 'the servers are chosen from the initial machines: set a smaller number, or auto',
+      hint: 'the servers are chosen from the initial machines: reduce the number of servers, or set it to auto',
     })
   }
   checkFounders(inputs, expect)
@@ -87,14 +87,14 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     warnings.push({
       code: 'config.public-range',
       severity: 'warning',
-      message: `${locationText(muster.place('vpn.cidr'))}: ${vpnCidr} is not a private range: internet hosts with such addresses cannot be reached`,
+      message: `${locationText(muster.place('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
       hint: 'use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10',
     })
   }
   if (maxNodes > addressCapacity(vpnCidr)) {
     errors.push({
       ...muster.place('max_nodes'),
-      message: `is ${maxNodes}, but ${vpnCidr} has addresses for ${addressCapacity(vpnCidr)}`,
+      message: `is ${maxNodes}, but the range ${vpnCidr} has addresses for only ${addressCapacity(vpnCidr)} nodes`,
       hint: 'use a larger vpn.cidr, or a smaller max_nodes',
     })
   }
@@ -130,7 +130,7 @@ function withoutOldVariables(
   for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
-      message: `has ${name}, which is reserved for muster`,
+      message: `sets ${name}, which is reserved for muster`,
       hint: 'remove this variable: muster.failover_after configures failover, and etcd’s heartbeat adapts to the latency automatically',
     })
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
@@ -150,8 +150,8 @@ function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings[
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
       ...muster.place('server_preference'),
-      message: `is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} says that this machine is never a server`,
-      hint: 'keep one of the two',
+      message: `is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} specifies that this machine is never a server`,
+      hint: 'remove one of the two conflicting settings',
     })
   }
   return 'never'
@@ -217,7 +217,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
       errors.push({
         ...place,
         message: `is ${other}, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
-        hint: 'remove this key, or make a token with the right number for all machines',
+        hint: 'remove this key, or give all machines a new token with the correct machine count',
       })
     }
     return fromToken
@@ -229,7 +229,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
         ...NOWHERE,
         key: 'muster.expect',
         message: `is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
-        hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which contains it',
+        hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',
       })
     }
     return null
@@ -262,7 +262,7 @@ function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
   errors.push({
     ...kairos.place('p2p.network_id'),
     message: `differs from the token’s network, ${token.token.network}`,
-    hint: 'remove this key, or make a token for this network: `muster token new --network NAME`',
+    hint: 'remove this key, or create a token for this network: `muster token new --network NAME`',
   })
 }
 
@@ -272,7 +272,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `names ${new Set(founders).size}, but ${quorum} machines are needed to form a cluster of ${expect}`,
+    message: `lists only ${new Set(founders).size}, but ${quorum} machines are needed to form a cluster of ${expect}`,
     hint: 'list more of the initial machines, or remove this key',
   })
 }

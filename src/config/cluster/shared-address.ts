@@ -67,7 +67,7 @@ export function readSharedAddress(
     advice.push({
       code: 'config.address-ipv6',
       severity: 'warning',
-      message: `${place.key}: kubectl works at an IPv6 address, but no app answers there, because pods and Services have IPv4 only`,
+      message: `${place.key}: an IPv6 shared address works for kubectl but not for apps, because pods and Services have IPv4 only`,
       hint: 'for apps, use an IPv4 address',
     })
   return { address }

@@ -53,7 +53,13 @@ export function readDiskConfig(
   const { file, isCloudConfig } = document
   if (!isCloudConfig) {
     const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
-    errors.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
+    errors.push({
+      ...NOWHERE,
+      file,
+      line: 1,
+      message,
+      hint: 'add #cloud-config as the first line of the file',
+    })
   }
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined

@@ -84,9 +84,7 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
   }
   const [form, example] =
     EXPECTED_TYPES[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
-  return [
-    { ...document.place(issue.path), message: `must be ${form}`, hint: `write, for example, \`${example}\`` },
-  ]
+  return [{ ...document.place(issue.path), message: `must be ${form}`, hint: `for example: \`${example}\`` }]
 }
 
 /** Directories of the image that are hidden by mounts on a running machine. */
@@ -105,7 +103,7 @@ function folderErrors(folder: string, cloudConfig: string, document: ConfigDocum
   }
   return MOUNT_POINTS.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
     ...place,
-    message: `machines would not see what is in ${folder}/${name}: they mount something else on /${name}`,
+    message: `machines would not see what is in ${folder}/${name}: another file system is mounted on /${name}`,
     hint: 'put programs into usr/bin, and settings into etc',
   }))
 }

@@ -102,7 +102,7 @@ function takeFlag({ name, why, value }: MusterFlag, key: string, k3s: KairosK3s,
   else if (name === 'embedded-registry') k3s.registry ??= value !== 'false'
   else if (name === 'data-dir' && value?.startsWith('/')) k3s.dataDirectory = value
   else if (name === 'datastore-endpoint' && value !== null) takeDatabase(value, key, k3s)
-  else warn('config.ignored', `--${name} has no effect here: ${why}`, 'remove it')
+  else warn('config.ignored', `--${name} has no effect in muster: ${why}`, 'remove this argument')
 }
 
 function takeDatabase(value: string, key: string, k3s: KairosK3s): void {
@@ -136,7 +136,7 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
       else if (text === '') continue
       else if (name === 'K3S_DATASTORE_ENDPOINT') takeDatabase(text, key, k3s)
       else if (name === 'K3S_DATA_DIR' && text.startsWith('/')) k3s.dataDirectory = text
-      else warn('config.ignored', `${name} has no effect here: ${mine.why}`, 'remove it')
+      else warn('config.ignored', `${name} has no effect in muster: ${mine.why}`, 'remove this variable')
     }
     if (Object.keys(kept).length > 0) target.env = kept
   },

@@ -63,7 +63,7 @@ export function readKairosBlocks(
       collect.section(document.block(block, errors), [block])
       if (collect.passedOver > 0) {
         const message = `has ${collect.passedOver} more keys that are not Kairos keys`
-        warn(document.place([block]), 'config.ignored', message, 'is this the right file?')
+        warn(document.place([block]), 'config.ignored', message, 'check that you specified the correct file')
       }
     }
   }

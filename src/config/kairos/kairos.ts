@@ -212,14 +212,14 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       if (draft.expect?.isFrom === 'default') {
         warn(
           'config.role',
-          'in Kairos, a machine with this role does not wait for others; in muster, it waits for a second one',
-          'for a cluster of this machine alone, set p2p.minimum_nodes: 1',
+          'in Kairos, a machine with this role does not wait for others; in muster, it waits for a second machine',
+          'for a single-node cluster, set p2p.minimum_nodes: 1',
         )
       }
       warn(
         'config.role',
-        `role ${value} is only a preference here (${draft.serverPreference}): the initial machines agree on the roles`,
-        'write muster.server_preference instead, or leave both out',
+        `muster treats role ${value} only as a preference (${draft.serverPreference}), because the initial machines assign the roles automatically`,
+        'set muster.server_preference instead, or omit both keys',
       )
     },
   ),
@@ -240,7 +240,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     draft.vpnMode = 'none'
     warn(
       'config.vpn',
-      'in Kairos there is still a VPN, which Kubernetes does not use; in muster there is none',
+      'muster creates no VPN with this setting, whereas Kairos creates a VPN that Kubernetes does not use',
       'remove this key to get a VPN that Kubernetes uses too, or set p2p.vpn.create: false',
     )
   }),
@@ -262,7 +262,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       if (servers === wanted) return
       warn(
         'config.servers',
-        `${value} and the first server make ${wanted}; muster uses ${servers}: an odd number, at most 7`,
+        `${value} plus the first server is ${wanted} servers, but muster uses ${servers}, because the count must be odd and at most 7`,
         'set muster.servers to auto, 1, 3, 5 or 7',
       )
     },
@@ -291,7 +291,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     warn(
       'config.ignored',
       'has no effect in muster: muster always forms the cluster automatically',
-      'remove it',
+      'remove this key',
     )
   }),
   ignored('p2p.dynamic_roles', 'in muster, the servers agree on every change of role'),
@@ -342,7 +342,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   flag('kubevip.enable', null, (value, { k3s }, warn) => {
     k3s.kubevip.enabled = value ?? null
     if (value !== true || k3s.kubevip.eip !== null) return
-    warn('config.ignored', 'has no effect in muster without an address', 'set kubevip.eip')
+    warn('config.ignored', 'has no effect in muster unless a virtual IP address is set', 'set kubevip.eip')
   }),
   flag('kubevip.static_pod', 'distribution.kubevip.mode', (value, { k3s }) => {
     k3s.kubevip.staticPod = value ?? null

@@ -86,20 +86,20 @@ export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig 
   if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0)))
     addError(
       'at',
-      'needs an `every` that divides a day evenly or is a number of whole days',
-      'write every: 24h, 12h, 8h, 6h or 48h, for example',
+      'requires an `every` interval that divides a day evenly or is a number of whole days',
+      'set `every` to a value such as 24h, 12h, 8h, 6h or 48h',
     )
   if (s3 !== undefined && s3_credentials_file === undefined)
     addError(
       's3',
       'needs credentials',
-      'write s3_credentials_file: a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
+      'set s3_credentials_file to a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
     )
   if (!muster.isNamed('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined)
     addError(
       s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
       'has no effect without s3',
-      'set s3 too: the URL of the bucket',
+      'also set s3 to the URL of the bucket',
     )
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)

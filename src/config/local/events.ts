@@ -65,7 +65,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
     errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
-      hint: 'the receiver uses the key to verify events; `openssl rand -hex 32` generates a key. For a phone or a chat, set format to ntfy or slack instead',
+      hint: 'the receiver uses the key to verify events; `openssl rand -hex 32` generates a key. For push or chat notifications, set format to ntfy or slack instead',
     })
     return null
   }

@@ -38,7 +38,7 @@ export function readExternalDb({
     errors.push({
       ...place,
       message: `names a file, but a URL is also set in ${there}`,
-      hint: 'keep one of the two',
+      hint: 'set either the URL or the file, not both',
     })
     return null
   }

@@ -112,7 +112,7 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   warnings.push({
     code: 'config.one-lan',
     severity: 'warning',
-    message: `${locationText(place ?? NOWHERE)}: in Kairos, machines at several sites find each other this way; in muster, it works only on one LAN`,
+    message: `${locationText(place ?? NOWHERE)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
     hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
   })
 }
@@ -138,7 +138,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   }
   for (const address of flags.listen ?? []) {
     const message = listenError(address)
-    if (message !== null) addError('--listen', message, 'write IP or IP:PORT, such as 0.0.0.0')
+    if (message !== null) addError('--listen', message, 'use IP or IP:PORT, such as 0.0.0.0')
   }
   warnIfLanOnly(inputs)
   return {

@@ -21,7 +21,7 @@ function readMirror(text: string, errors: ConfigIssue[]): string | null {
     ...NOWHERE,
     key: 'MUSTER_K3S_MIRROR',
     message: 'must be an http or https URL without a query, or off',
-    hint: `write the URL of a mirror of ${OFFICIAL_K3S.address}`,
+    hint: `specify the URL of a mirror of ${OFFICIAL_K3S.address}`,
   })
   return null
 }

@@ -134,7 +134,7 @@ function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
       code: 'config.no-program',
       severity: 'warning',
       message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
-      hint: 'install the program at that path and run `chmod +x` on it: until then, this machine gets no upgrades of its operating system',
+      hint: 'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
     })
   }
   return settings
@@ -159,8 +159,8 @@ function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings>
     ?.registries ?? []) {
     const name = host === undefined ? null : (parseReference(`${host}/any/image`)?.registry ?? null)
     const addError = (message: string, hint: string): void => void errors.push({ ...place, message, hint })
-    if (name === null) addError('has an entry without a host', 'add host: the registry that the entry is for')
-    else if (read.has(name)) addError(`has two entries for ${host}`, 'keep one of the two')
+    if (name === null) addError('has an entry without a host', 'add a host key with the registry’s host name')
+    else if (read.has(name)) addError(`has two entries for ${host}`, 'remove the duplicate entry')
     if ((username === undefined) !== (file === undefined)) {
       addError(
         `has ${file === undefined ? 'a user name without a password' : 'a password without a user name'}`,
@@ -211,7 +211,7 @@ function readPassword(
       code: 'config.ignored',
       severity: 'warning',
       message: `${file} is Docker’s config.json, and has no password of ${login.username} for ${login.registry}`,
-      hint: 'write only the password into a file, and name that one as password_file',
+      hint: 'save only the password in a separate file, and set password_file to that file’s path',
     })
     return null
   }

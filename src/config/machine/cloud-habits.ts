@@ -58,11 +58,19 @@ export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): v
     for (const [index, command] of (config[key] ?? []).entries()) {
       const line = [command].flat().join(' ').trim()
       if (SHUTDOWN_COMMAND.test(line))
-        refuse([key, index], 'runs at every boot, so the machine would never stay up', 'remove it')
+        refuse([key, index], 'runs at every boot, so the machine would never stay up', 'remove this command')
       else if (APT_COMMAND.test(line))
-        warn([key, index], 'cannot install into the read-only system', 'name the packages in `packages:`')
+        warn(
+          [key, index],
+          'cannot install packages at boot, because the root file system is read-only',
+          'list the packages under `packages:` to install them when the image is built',
+        )
       else if (STARTS_KUBERNETES.test(line))
-        warn([key, index], 'would start another cluster at every boot', 'remove it: muster runs Kubernetes')
+        warn(
+          [key, index],
+          'would start another cluster at every boot',
+          'remove this command, because muster starts Kubernetes itself',
+        )
     }
   }
 }

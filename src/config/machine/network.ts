@@ -27,7 +27,7 @@ const rangeIn = (given: unknown): string =>
 
 const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
   message: 'is not an IP address with a prefix length',
-  params: { hint: 'write it like 192.0.2.11/24' },
+  params: { hint: 'use CIDR notation, such as 192.0.2.11/24' },
   abort: true,
 })
 
@@ -152,7 +152,7 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   for (const [index, { section, name, card, lower, settings }] of entries.entries()) {
     const earlier = entries.slice(0, index)
     if (earlier.some((other) => other.name === name))
-      refuse([section, name], 'is also the name of another entry', 'give each entry a name of its own')
+      refuse([section, name], 'is also the name of another entry', 'give each entry a unique name')
     const same = earlier.find((other) => card !== null && other.card === card)
     if (same !== undefined)
       refuse(

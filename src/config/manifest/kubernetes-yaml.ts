@@ -35,8 +35,8 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
 }
 
 const notJson = (line: number): ManifestIssue => ({
-  message: `has a document that begins with { at line ${line}: k3s reads that as JSON, and refuses the whole manifest`,
-  hint: 'leave out the outer braces, and write one key in each line',
+  message: `has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
+  hint: 'remove the outer braces, and put each key on its own line',
 })
 
 function readDocument(text: string, firstLine: number): YamlDocument {
@@ -54,7 +54,7 @@ function readDocument(text: string, firstLine: number): YamlDocument {
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
     const message = `cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
-    return { fault: { message, hint: 'write the values out in full' } }
+    return { fault: { message, hint: 'replace the YAML aliases with their values' } }
   }
 }
 
@@ -91,7 +91,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       if (place === 'key' && isCollection(node))
         errors.push({
           message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is not a string`,
-          hint: 'fill in the template first; if the braces are intended, put the value in quotes',
+          hint: 'render the template first; if the braces are intended, put the value in quotes',
         })
       if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return
       const truth = FALSE_OR_TRUE.exec(node.source ?? '')
@@ -103,8 +103,8 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       const seen = keysOf.get(map) ?? new Set()
       if (seen.has(key.value))
         warnings.push({
-          message: `has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: the last one counts`,
-          hint: 'keep one of the two',
+          message: `has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: only the last value is used`,
+          hint: 'remove the duplicate key',
         })
       keysOf.set(map, seen.add(key.value))
     },

@@ -13,7 +13,7 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   const warnings: ManifestIssue[] = []
   if (name === '')
     warnings.push({
-      message: `has ${called} without a name: Kubernetes will refuse it`,
+      message: `has ${called} without a name, which Kubernetes will reject`,
       hint: 'set metadata.name to a string',
     })
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
@@ -38,8 +38,8 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
   if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word)))
     warnings.push({
-      message: `has a template’s placeholder in the name, the namespace or an image of ${called}: nothing fills it in`,
-      hint: 'fill in the template first',
+      message: `has a template’s placeholder in the name, the namespace or an image of ${called}: muster does not render templates`,
+      hint: 'render the template before you apply the manifest',
     })
   return warnings
 }

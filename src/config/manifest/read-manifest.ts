@@ -10,7 +10,7 @@ import { at, objectWarnings } from './object-checks.ts'
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
 export const TOO_LARGE: ManifestIssue = {
   message: 'is larger than 8 MiB, the limit for one manifest',
-  hint: 'split it into several manifests, at the lines with ---',
+  hint: 'split the file into several manifests at the --- separators',
 }
 /** Limits the number of warnings, because a generated file may repeat one mistake in every object. */
 const WARNINGS_MAX = 10
@@ -92,7 +92,7 @@ export function objectOf(value: unknown): ManifestObject | null {
 
 const noObject = (number: number, line: number): ManifestIssue => ({
   message: `lacks apiVersion or kind in document ${number}, from line ${line} on`,
-  hint: 'a manifest holds Kubernetes’ objects, as for `kubectl apply -f`; compose files and Helm values are not manifests',
+  hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; compose files and Helm values are not manifests',
 })
 
 /** Detects a kustomize file. A Flux Kustomization does not match, because it belongs to another API group. */
@@ -103,7 +103,7 @@ function isKustomization(value: unknown): boolean {
 }
 
 const KUSTOMIZATION: ManifestIssue = {
-  message: 'is a file for kustomize, which k3s and k0s do not run',
+  message: 'is a file for kustomize, which k3s and k0s cannot apply directly',
   hint: 'render it first: `kubectl kustomize DIRECTORY > app.yaml`',
 }
 
@@ -134,6 +134,6 @@ function pasteError(text: string): ManifestIssue | null {
   if (space < 0) return null
   return {
     message: `has a no-break space or another unusual space at line ${lineAt(space)}`,
-    hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a page',
+    hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a web page',
   }
 }

@@ -134,7 +134,7 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
   const next = misplaced[REPORTED_KEYS_MAX]
   if (next === undefined) return
   const message = `and ${misplaced.length - REPORTED_KEYS_MAX} more keys from here on are outside the \`muster:\` block`
-  errors.push({ ...document.place([next]), message, hint: 'is this the right file?' })
+  errors.push({ ...document.place([next]), message, hint: 'check that you specified the correct file' })
 }
 
 function hintForStray(key: string, needsHeader: string): string {

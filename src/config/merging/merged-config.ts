@@ -35,7 +35,7 @@ export function mergeBlocks(
     errors.push({
       ...other.place(key),
       message: `differs from ${locationText(first.place(key))}`,
-      hint: 'keep one of the two: they lead to different clusters',
+      hint: 'remove one of the two values, because they describe different clusters',
     })
   }
   const last = (key: string): MusterBlock | undefined =>

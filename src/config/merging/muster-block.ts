@@ -95,14 +95,14 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
       return {
         ...document.place(['muster', ...path]),
         message: isInList ? issue.message : 'unknown key',
-        hint: isInList ? 'correct its name, or leave it out' : suggestion(path, known, 'muster'),
+        hint: isInList ? 'correct the key’s name, or remove the key' : suggestion(path, known, 'muster'),
       }
     })
     const next = issue.keys[REPORTED_KEYS_MAX]
     if (next === undefined) return reported
     const message = `and ${issue.keys.length - REPORTED_KEYS_MAX} more unknown keys from here on`
     const place = document.place(['muster', ...issue.path, next])
-    return [...reported, { ...place, message, hint: 'is this the right file?' }]
+    return [...reported, { ...place, message, hint: 'check that you specified the correct file' }]
   }
   const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
   const hint = HINTS[key] ?? `${inManual('config/reference.yaml')} explains every key`

@@ -15,7 +15,7 @@ export function overlookedFiles(root: string): ConfigIssue[] {
       ...NOWHERE,
       file,
       message: 'is ignored: its name does not end in .yaml',
-      hint: 'rename it',
+      hint: 'rename the file with the extension .yaml',
     })),
     ...cloud.flatMap((file) => overlookedIn(found(file)) ?? []),
   ]
@@ -28,7 +28,13 @@ function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
   if (!hasHeader(source.text)) {
     if (!mentions(source.text, KNOWN_BLOCKS)) return null
     const message = 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'
-    return { ...NOWHERE, file: source.file, line: 1, message, hint: 'write #cloud-config as its first line' }
+    return {
+      ...NOWHERE,
+      file: source.file,
+      line: 1,
+      message,
+      hint: 'add #cloud-config as the first line of the file',
+    }
   }
   const document = ConfigDocument.parse(source, ['kairos', 'config_url'], [])
   return document === null ? null : (oldToken(document) ?? remoteConfig(document))
@@ -41,7 +47,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
   return {
     ...document.place(['kairos', 'network_token']),
     message: 'is ignored: the block is now called `p2p:`',
-    hint: 'move it to `p2p:`',
+    hint: 'move the settings to `p2p:`',
   }
 }
 

@@ -26,8 +26,8 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   return placeholders(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
     severity: 'warning',
-    message: `${locationText(document.place(path))}: has a placeholder of the Jinja template, which muster does not fill in`,
-    hint: `write the value itself, or ${OWN_FILE}`,
+    message: `${locationText(document.place(path))}: contains a Jinja template placeholder, which muster does not render`,
+    hint: `use a literal value, or ${OWN_FILE}`,
   }))
 }
 

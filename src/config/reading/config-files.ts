@@ -106,7 +106,10 @@ export function readConfigFile(
   place: ConfigLocation = NOWHERE,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
-  const tooLarge = { message: `has more than ${bytesMax} bytes`, hint: 'keep only what muster needs in it' }
+  const tooLarge = {
+    message: `has more than ${bytesMax} bytes`,
+    hint: 'remove the content that muster does not need from the file',
+  }
   const read = readBytes(file, errors, place, bytesMax, tooLarge)
   if (read === null) return null
   const { bytes, isPublic } = read
@@ -138,7 +141,7 @@ export function readBytes(
   }
   try {
     const stat = fstatSync(fd)
-    if (!stat.isFile()) return refuse('is not a regular file', 'name the file itself')
+    if (!stat.isFile()) return refuse('is not a regular file', 'specify the path of a regular file')
     if (stat.size > bytesMax) return refuse(tooLarge.message, tooLarge.hint)
     return { bytes: readFileSync(fd), isPublic: (stat.mode & 0o004) !== 0 && isReachable(file) }
   } catch (error) {
@@ -177,7 +180,7 @@ function unreadable(error: unknown): readonly [message: string, hint: string] {
     case 'EPERM':
       return ['cannot be read by this user', 'run muster as root, or give this user permission to read it']
     case 'EISDIR':
-      return ['is not a regular file', 'name the file itself']
+      return ['is not a regular file', 'specify the path of a regular file']
     default:
       return [
         `cannot be read (${code === '' ? 'unknown reason' : code})`,

@@ -99,7 +99,11 @@ export class ConfigDocument {
         const first = text.slice(0, error.pos[0])
         const isIdle = isIgnorable(text.slice(error.pos[0]), isCloudConfig ? ours : null)
         if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, errors)
-        return refuse(line, 'contains more than one YAML document', 'keep one, or split the file in two')
+        return refuse(
+          line,
+          'contains more than one YAML document',
+          'remove the extra documents, or put each document in its own file',
+        )
       }
       return refuse(
         line,
@@ -111,7 +115,7 @@ export class ConfigDocument {
     if (root === null || (isScalar(root) && root.value === null)) {
       return refuse(null, 'is empty', 'add a `muster:` block')
     }
-    if (!isMap(root)) return refuse(1, 'is not a map of settings', 'begin with `muster:`')
+    if (!isMap(root)) return refuse(1, 'is not a map of settings', 'start the file with a `muster:` block')
     return new ConfigDocument(source, isCloudConfig, document, lines)
   }
 
@@ -128,13 +132,13 @@ export class ConfigDocument {
       const twice = [...root, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
       for (const path of twice) {
         const message = 'appears twice in the same map'
-        errors.push({ ...this.place(path), message, hint: 'keep one of the two' })
+        errors.push({ ...this.place(path), message, hint: 'remove the duplicate key' })
       }
       keepTexts(node)
       return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
       const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than ${ALIASES_MAX} times`
-      errors.push({ ...this.place([key]), message, hint: 'write the values out in full' })
+      errors.push({ ...this.place([key]), message, hint: 'replace the YAML aliases with their values' })
       return undefined
     }
   }

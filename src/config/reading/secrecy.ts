@@ -49,6 +49,6 @@ export const holdsSecrets = (given: Pick<K3sArguments, 'args' | 'env'>): boolean
 export const readableSecretWarning = (file: string, secret: string): HostProblem => ({
   code: 'config.secret-readable',
   severity: 'warning',
-  message: `${file} holds ${secret}, and every user of this machine can read it`,
+  message: `${file} contains ${secret}, and every user of this machine can read it`,
   hint: `chmod 600 ${file}`,
 })

@@ -67,7 +67,9 @@ function render(document: Document, input: ConfigDocument): string {
     return document.toString(FORMAT)
   } catch {
     const message = 'becomes a separate file, so it cannot share YAML anchors with other keys'
-    throw new ConfigError([{ ...input.place(['muster']), message, hint: 'write the values out in full' }])
+    throw new ConfigError([
+      { ...input.place(['muster']), message, hint: 'replace the YAML aliases with their values' },
+    ])
   }
 }
 

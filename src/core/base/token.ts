@@ -55,7 +55,7 @@ export function makeToken(
   if (expect !== null && (!Number.isInteger(expect) || expect < 1 || expect > EXPECT_MAX)) {
     throw new TokenError(
       'expect',
-      `expect is ${expect}, but must be from 1 to ${EXPECT_MAX}`,
+      `the expected machine count is ${expect}, but must be from 1 to ${EXPECT_MAX}`,
       'give the number of machines that initially form the cluster',
     )
   }
@@ -63,7 +63,7 @@ export function makeToken(
     throw new TokenError(
       'network',
       `${JSON.stringify(network)} is not a DNS label`,
-      'use up to 63 of a-z, 0-9 and -, such as shop-12',
+      'use up to 63 characters from a-z, 0-9 and -, such as shop-12',
     )
   }
   return { secret: new Secret(secret), expect, network, pin, networkId: null }
@@ -100,14 +100,14 @@ export function parseToken(text: string): Token {
     throw new TokenError(
       'not-a-token',
       `the token does not begin with ${PREFIX}`,
-      'copy the token of the other machines; for a new network, make one with `muster token new`',
+      'copy the token of the other machines; for a new network, create one with `muster token new`',
     )
   }
   if (trimmed === PREFIX) {
     throw new TokenError(
       'truncated',
       'the token is an abbreviated placeholder, as in examples',
-      'write the token of the other machines; for a new network, make one with `muster token new`',
+      'use the token of the other machines; for a new network, create one with `muster token new`',
     )
   }
   const bytes = decodeBase58(trimmed.slice(PREFIX.length))
@@ -140,7 +140,7 @@ function parseBody(body: Uint8Array): Token {
     throw new TokenError(
       'version',
       `the token’s version is ${version}, but this muster supports only version ${TOKEN_VERSION}`,
-      'update muster',
+      'update muster to a version that supports this token',
     )
   }
   const head = 1 + SECRET_BYTES
@@ -165,8 +165,8 @@ export function pinToken(token: Token, genesis: string): Token {
   if (!/^[0-9a-f]{64}$/.test(genesis)) {
     throw new TokenError(
       'pin',
-      'a genesis ID has 64 hexadecimal digits',
-      'copy it from `muster status --json`, cluster.id',
+      'the cluster ID (genesis ID) must have 64 hexadecimal digits',
+      'copy the cluster.id field from the output of `muster status --json`',
     )
   }
   return { ...token, pin: digest(genesis) }

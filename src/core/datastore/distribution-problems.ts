@@ -60,7 +60,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
       code: 'datastore-lost',
       severity: 'error',
       message: `the datastore has no quorum: ${needed} of its ${members.length} members are needed, but ${names.join(', ')} ${are} not answer`,
-      hint: `power them on or reconnect them: until then nothing can be changed. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
+      hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]
 }
@@ -89,7 +89,7 @@ function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProb
       code: 'distribution.no-server',
       severity: 'error',
       message: `this agent cannot reach any server: ${members.map((id) => nameOf(plan, id)).join(', ')}`,
-      hint: `power the servers on, or check the network between them and this machine, which reconnects by itself${olderMusterHint(plan)}`,
+      hint: `power the servers on, or check the network between them and this machine, which reconnects automatically${olderMusterHint(plan)}`,
     },
   ]
 }
@@ -101,7 +101,7 @@ function rolloutWaits(plan: Plan): HostProblem[] {
     {
       code: 'rollout.few-servers',
       severity: 'warning',
-      message: `the rollout of ${targetText(plan)} waits: ${few}`,
+      message: `the rollout of ${targetText(plan)} is blocked: ${few}`,
       hint: 'allow the downtime with `muster rollout limit --accept-downtime`, or add servers',
     },
   ]
@@ -120,8 +120,8 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
       problems.push({
         code: `distribution.not-ready.${name}`,
         severity: 'warning',
-        message: `Kubernetes says that ${name} is not ready`,
-        hint: `\`kubectl describe node ${name}\` and \`muster logs ${name} --k3s\` say why`,
+        message: `Kubernetes reports that ${name} is not ready`,
+        hint: `\`kubectl describe node ${name}\` and \`muster logs ${name} --k3s\` show the cause`,
       })
     }
     const wanted = revisionFor(plan, member.id)?.settings.version ?? null
@@ -129,7 +129,7 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
     problems.push({
       code: `distribution.version.${name}`,
       severity: 'warning',
-      message: `${name} runs ${version}, but the cluster’s settings say ${wanted}`,
+      message: `${name} runs ${version}, but the cluster’s settings specify ${wanted}`,
       hint: 'see `muster status` on that machine; to change the version use `muster config apply FILE`',
     })
   }

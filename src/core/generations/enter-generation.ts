@@ -39,7 +39,7 @@ export function leavingBlock(state: NodeState): Blocked | null {
   return {
     code: 'era.leaving',
     message: `this server has confirmed the recovery of the cluster, and waits for ${names.join(', ')}`,
-    hint: `run \`muster recover\` on ${names.join(' and on ')}; if a server there is permanently lost too, run it here again`,
+    hint: `run \`muster recover\` on ${names.join(' and on ')}; if one of those servers is permanently lost too, run the command here again`,
   }
 }
 

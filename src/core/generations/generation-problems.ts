@@ -46,7 +46,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
       hint: isDropped(state, begun)
         ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
         : begun === undefined
-          ? 'both keep running; choose one. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
+          ? 'both generations keep running, so choose one to keep. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
           : 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
     },
   ]
@@ -67,8 +67,8 @@ function proposed(state: NodeState): HostProblem[] {
     {
       code: 'era.proposed',
       severity: 'warning',
-      message: `${nameOf(base.plan, by.where)} wants to recover the cluster without the lost servers, and waits for this server to confirm that`,
-      hint: 'look at the proposal with `muster recover --dry-run` here, and confirm it with `muster recover`',
+      message: `${nameOf(base.plan, by.where)} has proposed to recover the cluster without the lost servers, and waits for this server to confirm the recovery`,
+      hint: 'review the proposal with `muster recover --dry-run` here, and confirm it with `muster recover`',
     },
   ]
 }
@@ -77,6 +77,6 @@ export const GENERATION_FULL: HostProblem = {
   code: 'era.full',
   severity: 'warning',
   message:
-    'the servers of this cluster have changed too often: the limit is reached, so servers can no longer be added, removed or replaced',
-  hint: 'everything else works; to allow changes again, run `muster recover` on every server, or once on the leader with an operator’s key',
+    'the servers of this cluster can no longer be added, removed or replaced, because the maximum number of server changes has been reached',
+  hint: 'the cluster otherwise works normally; to reset the limit, run `muster recover` on every server, or once on the leader with an operator’s key',
 }

@@ -227,7 +227,7 @@ function propose(
     const names = unanswered.map((id) => nameOf(plan, id)).join(', ')
     return {
       message: `cannot recover yet: these servers are still connected, but did not report their state: ${names}`,
-      hint: 'try again in a moment, when they have answered or their connections have timed out',
+      hint: 'try again in a moment, when those servers have responded or their connections have timed out',
     }
   }
   const survivors = plan.voters.filter(isLeft).sort(compareText)
@@ -354,7 +354,7 @@ function recoverError(
   const names = plan.voters.filter((id) => able.has(id)).map((id) => nameOf(plan, id))
   return {
     message: `there is nothing to recover: a majority of the servers answers (${names.join(', ')})`,
-    hint: 'they will elect a leader in a moment: see `muster status`',
+    hint: 'the servers will elect a leader in a moment: see `muster status`',
   }
 }
 
@@ -483,7 +483,10 @@ function begin(step: Step, era: ClusterGeneration, root: GenerationRoot): Comman
   const message = isIn
     ? `the cluster is recovered: cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
     : `the cluster was recovered as generation ${root.id.slice(0, 12)}, but this node is not a member of it`
-  return yes(message, isIn ? 'see `muster status`' : 'run `muster reset` here to let it join as a new node')
+  return yes(
+    message,
+    isIn ? 'see `muster status`' : 'run `muster reset` here to let this machine join as a new node',
+  )
 }
 
 export const recoverDeadlines = ({ recover }: NodeState): Deadline[] =>

@@ -61,8 +61,8 @@ export function cloneFound(step: Step, address: string): void {
 
 export const clonedBlock = (message: string): Blocked => ({
   code: 'node.cloned',
-  message: `${message}: a disk was copied, so neither of the two takes part in the cluster`,
-  hint: 'run `muster reset` on the copy: it becomes a new node, and the original continues',
+  message: `${message}: a disk was cloned, so both machines are excluded from the cluster`,
+  hint: 'run `muster reset` on the cloned machine to give it a new identity; the original machine then resumes',
 })
 
 /** Keeps a node blocked if its clone was seen recently, even after an operator resolved another problem. */
@@ -101,8 +101,8 @@ export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
       {
         code: `node.cloned.${name}`,
         severity: 'error' as const,
-        message: `two machines run as ${name}: a disk was copied`,
-        hint: 'run `muster reset` on the copy: it becomes a new node',
+        message: `two machines use the node identity of ${name}, because a disk was copied`,
+        hint: 'run `muster reset` on the cloned machine to give it a new identity',
       },
     ]
   })

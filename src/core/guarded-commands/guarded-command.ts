@@ -42,7 +42,14 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
   const plan = planOf(state)
   const { errand } = state
   if (plan === null || act?.kind !== 'run' || act.attempt !== asked.attempt) {
-    answer(step, asked.request, no(`this node does not hold lock ${asked.attempt}`, 'run the command again'))
+    answer(
+      step,
+      asked.request,
+      no(
+        `this node does not hold lock ${asked.attempt}`,
+        'run the command again to request a new disruption lock',
+      ),
+    )
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
@@ -55,7 +62,10 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     answer(
       step,
       asked.request,
-      no(`lock ${act.attempt} belongs to another command on this node`, 'run the command again'),
+      no(
+        `lock ${act.attempt} belongs to another command on this node`,
+        'run the command again to request a new disruption lock',
+      ),
     )
     return
   }

@@ -83,7 +83,7 @@ function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCo
   const [first] = errands.keys()
   return first === undefined || first === node
     ? null
-    : waitError(`${nameOf(plan, first)} asked first for the disruption lock`)
+    : waitError(`${nameOf(plan, first)} is ahead in the queue for the disruption lock`)
 }
 
 /**

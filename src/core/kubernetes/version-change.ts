@@ -32,7 +32,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
     if (!artefacts.some(isChanged)) return null
     return {
       fault: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
-      hint: `set its version too; or add ${DOWNGRADE_FLAG} to downgrade`,
+      hint: `also set distribution.version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
   if (current.version === null && current.artefacts.length === 0) return null

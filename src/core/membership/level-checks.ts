@@ -30,7 +30,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   if (unknown.length === 0) return olderMembersError(state, plan, level) ?? stagedError(state, plan)
   return no(
     `the muster version on ${namesOf(unknown)} is unknown`,
-    'bring each machine back, or remove it with `muster node remove NAME`; see `muster status`',
+    'bring each machine back online, or remove it with `muster node remove NAME`; see `muster status`',
     true,
   )
 }

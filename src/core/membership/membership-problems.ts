@@ -87,7 +87,7 @@ function delayedReplacement(plan: Plan, names: string): HostProblem[] {
     {
       code: 'server.waited-for',
       severity: 'info',
-      message: `${names} will be replaced after ${text} at the earliest, because servers that were replaced before came back`,
+      message: `${names} will be replaced after ${text} at the earliest, because the delay increases when replaced servers come back online`,
       hint: 'if the server is permanently lost, run `muster node remove NAME`: another machine then replaces it at once',
     },
   ]
@@ -147,7 +147,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
     problem(
       'act.long',
       `disruption lock ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
-      `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster lock break ${act.attempt}\``,
+      `check ${nameOf(plan, act.node)}; if the operation will never finish, run \`muster lock break ${act.attempt}\``,
     ),
   ]
 }

@@ -59,7 +59,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
       {
         code,
         severity: 'warning',
-        message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: until then nothing can be changed in Kubernetes`,
+        message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: Kubernetes accepts no changes until the restore finishes`,
         hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels it and uses another server’s data`,
       },
     ]
@@ -101,8 +101,8 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
       message: `a check in os.health fails: ${facts.failedCheck}`,
       hint:
         facts.trial === null
-          ? 'fix the cause of the failure, or correct os.health; until then rollouts do not count this machine as done'
-          : 'fix the cause of the failure before the rollout’s deadline, or this machine goes back to its previous image',
+          ? 'fix the cause of the failure, or correct os.health; until then a rollout cannot complete on this machine'
+          : 'fix the cause of the failure before the rollout’s deadline, or this machine rolls back to its previous image',
     })
   }
   // A failed upgrade is no longer a problem once the whole cluster is rolling back.
@@ -111,7 +111,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
       code: 'os.fell-back',
       severity: 'warning',
       message: `this machine runs ${facts.booted.version ?? facts.booted.digest ?? 'what it ran before'}, not the new image: ${facts.fallback.reason}`,
-      hint: 'the machine’s journal from that time may say more; the next upgrade tries again',
+      hint: 'check the journal of the failed boot for the cause; the next upgrade tries again',
     })
   }
   return [...problems, ...strayTrialProblems(state, plan, now)]
@@ -129,7 +129,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
       code: 'os.stray-trial',
       severity: 'warning',
       message: `this machine still runs an unconfirmed OS image, although its rollout step is over: ${isRejected ? 'it has been rejected' : 'it is kept if it proves healthy'}`,
-      hint: 'if the image is rejected, reboot this machine while the other servers are healthy: then it boots the previous image',
+      hint: 'if the image is rejected, reboot this machine to return to the previous image, but only while the other servers are healthy',
     },
   ]
 }
@@ -147,7 +147,7 @@ function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): 
       code: 'os.kept-on-trial',
       severity: 'warning',
       message: `${osTargetText(os)} is not healthy on this machine after its trial, but the cluster may need this server until ${others} ${unwell.length === 1 ? 'is' : 'are'} healthy and reachable`,
-      hint: 'bring the other servers back, and this server returns to its previous image by itself; `reboot` here does that at once, but may stop Kubernetes in the whole cluster meanwhile',
+      hint: 'bring the other servers back online, and this server returns to its previous image automatically; `reboot` here rolls back immediately, but may stop Kubernetes in the whole cluster meanwhile',
     },
   ]
 }

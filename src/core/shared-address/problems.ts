@@ -31,7 +31,7 @@ function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostPr
     {
       code: 'address.dhcp',
       severity: 'warning',
-      message: `the shared address ${address} lies between ${low} and ${high}, which come from a DHCP server: that server may assign the shared address to another machine`,
+      message: `the shared address ${address} lies between ${low} and ${high}, which were leased by a DHCP server: that server may assign the shared address to another machine`,
       hint: 'exclude the address from the DHCP server’s range, or choose another one with `muster config set address IP`',
     },
   ]

@@ -445,7 +445,7 @@ const agentWarning = (
 ): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
   message: `${message}: it is off, asleep or disconnected`,
-  hint: `nothing needs to be done if somebody switched it off; otherwise check its power and network${olderMusterHint(cluster)}`,
+  hint: `nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network${olderMusterHint(cluster)}`,
 })
 
 const clusterEventOf = (

@@ -36,7 +36,7 @@ export function bootstrapLatencyProblems(state: NodeState, founders: readonly No
       code: 'founding.far',
       severity: 'info',
       message: `high latency from this machine to: ${joinNames(far.map(({ name, ms }) => `${name} (${ms} ms)`))}`,
-      hint: 'nothing needs to be done: machines near each other become the servers, if there are enough; to change that, set `server_preference` in a machine’s configuration',
+      hint: 'nothing needs to be done: muster chooses servers with low latency to each other, if there are enough; to change that, set `server_preference` in a machine’s configuration',
     },
   ]
 }
@@ -44,8 +44,8 @@ export function bootstrapLatencyProblems(state: NodeState, founders: readonly No
 const farServers = (plan: Plan, { between: [a, b], ms }: LatencyBetween): HostProblem => ({
   code: 'servers.far',
   severity: 'info',
-  message: `the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} are ${ms} ms apart: each write to Kubernetes may take that long`,
-  hint: 'nothing needs to be done; for faster writes use servers near each other: `muster node promote` a near machine, then `muster node demote` the far one',
+  message: `the latency between the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} is ${ms} ms, which can delay every write to Kubernetes`,
+  hint: 'nothing needs to be done; for faster writes use servers near each other: `muster node promote` a nearby machine, then `muster node demote` the distant server',
 })
 
 function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {
@@ -56,7 +56,7 @@ function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {
     code: 'spares.far',
     severity: 'info',
     message: `these spare machines have a high latency to the servers: ${joinNames(names)}`,
-    hint: 'nothing needs to be done: they become servers only if no nearer machine can, or by `muster node promote`',
+    hint: 'nothing needs to be done: these machines become servers only if no closer machine is available, or if you run `muster node promote`',
   }
 }
 

@@ -30,7 +30,7 @@ export function podRangeProblems({
     {
       code: 'members.pods-range',
       severity: 'warning',
-      message: `there are ${members.length} machines, and the pod range has room for ${room}: any more machines can run no pods`,
+      message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${room}: additional machines cannot run pods`,
       hint: 'for more machines, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
     },
   ]

@@ -103,7 +103,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'state.no-fingerprint',
       severity: 'info',
-      message: 'this machine has no unique ID, so a copy of its disk could not be recognised',
+      message: 'this machine has no unique ID, so a copy of its disk cannot be detected as a clone',
       hint: 'give the machine a DMI product UUID or /etc/machine-id',
     })
   }
@@ -114,7 +114,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
-      hint: 'both keep running; choose one, run `muster reset` on the machines of the other, and give them the token that `muster token pin` prints here',
+      hint: 'both clusters keep running; choose one to keep, run `muster reset` on the machines of the other cluster, and give them the token that `muster token pin` prints here',
     })
   }
   problems.push(...generationProblems(state, now))
@@ -122,7 +122,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'datastore.orphan',
       severity: 'error',
-      message: 'this machine has datastore data, but no longer knows the cluster that it belongs to',
+      message: 'this machine has datastore data, but no record of which cluster the data belongs to',
       hint: `${asideText(state, 'here')}; if its cluster still runs, restore the state directory instead`,
     })
   }
@@ -195,7 +195,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token (${geneses.map((id) => id.slice(0, 12)).join(', ')}), and this node joins neither`,
-      hint: 'use a token pinned to the right one (`muster token pin`), or run `muster reset` on the machines of the other',
+      hint: 'use a token pinned to the correct cluster (`muster token pin`), or run `muster reset` on the machines of the other cluster',
     })
   }
   const isLate = now - state.startedAt >= DISCOVERY_MS
@@ -208,7 +208,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.not-given',
       severity: 'warning',
       message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms it: this node does not wait for that cluster`,
-      hint: 'if there is such a cluster, allow TCP between its machines and this one; if not, check who has the token',
+      hint: 'if that cluster exists, allow TCP between its machines and this one; if not, check who has the token',
     })
   }
   problems.push(...bootstrapLatencyProblems(state, eligibleFounders(state, now)))
@@ -234,7 +234,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       return {
         code: 'founding.unanswered',
         severity: 'warning',
-        message: 'enough machines were found to form the cluster, but too few of them answer',
+        message: 'enough machines were found to form the cluster, but too few of them respond',
         hint: 'check that TCP passes in both directions between all machines, and that none of them is blocked (`muster status` there)',
       }
     case 'held':
@@ -243,29 +243,29 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       return {
         code: 'founding.held',
         severity: 'warning',
-        message: `this node has long been waiting for ${text}`,
-        hint: 'do what `muster status` says on that machine; then the cluster forms by itself',
+        message: `this machine is still waiting for ${text}`,
+        hint: 'run `muster status` on the machine that is blocking bootstrap, and fix the problems it reports; the cluster then forms automatically',
       }
     case 'machines':
       return {
         code: 'founding.machines-missing',
         severity: 'warning',
-        message: `this node has long been waiting for ${text}`,
+        message: `this machine is still waiting for ${text}`,
         hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If multicast does not pass between the machines, list one of them under `muster.discovery.peers`; if all are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {
         code: 'genesis.not-given',
         severity: 'warning',
-        message: 'there is a cluster with this token, but its machines do not let this node in',
+        message: 'a cluster with this token exists, but has not admitted this machine',
         hint: 'check that TCP passes in both directions between this machine and those of the cluster, and that the cluster was formed with this token’s `expect`',
       }
     case 'pin':
       return {
         code: 'genesis.pinned-missing',
         severity: 'warning',
-        message: `this node has long been waiting for ${text}`,
-        hint: 'check that machines of that cluster are on and reachable, or give this one the token of the right cluster. If all its machines are lost, form a new cluster with a new token',
+        message: `this machine is still waiting for ${text}`,
+        hint: 'check that the cluster’s machines are running and reachable, or give this machine the token of the correct cluster. If all its machines are lost, form a new cluster with a new token',
       }
     default:
       return null
@@ -313,7 +313,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
         code: `node.silent.${member.name}`,
         severity: 'warning',
         message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
-        hint: `check its power and network: it comes back by itself. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
+        hint: `check the machine’s power and network; it rejoins automatically. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
       })
     }
   }

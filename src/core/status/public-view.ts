@@ -22,13 +22,13 @@ export function publicStatus(status: StatusDocument): StatusDocument {
 /** Hides why a manifest was rejected: Kubernetes quotes the rejected values, which may come from Secrets. */
 const withoutManifest = (problem: StatusProblem): StatusProblem =>
   problem.code.startsWith('app.refused.')
-    ? { ...problem, message: 'Kubernetes refuses a manifest: `muster status` says why' }
+    ? { ...problem, message: 'Kubernetes rejected a manifest: `muster status` shows the cause' }
     : problem
 
 /** Hides the details of volume problems, because errors from cp and restic contain an app's file names. */
 const withoutFiles = (problem: StatusProblem): StatusProblem =>
   /^volume\.[\w-]+\./.test(problem.code)
-    ? { ...problem, message: 'a volume needs attention: `muster status` says why' }
+    ? { ...problem, message: 'a volume needs attention: `muster status` shows the details' }
     : problem
 
 const withoutCommandLine = (rollout: StatusRollout | null): StatusRollout | null =>

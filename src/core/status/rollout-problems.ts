@@ -42,14 +42,14 @@ function paused(plan: Plan, { kind, reason }: Rollout, left: number): HostProble
     code: kind === 'settings' ? 'rollout.paused' : kind === 'image' ? 'os.paused' : 'errand.paused',
     severity: 'info',
     message: `the rollout of ${contentText(plan, kind)} is paused, ${left} nodes are left${reason === null ? '' : `: ${reason}`}`,
-    hint: `${resumeHint(plan, kind)} continues it`,
+    hint: `${resumeHint(plan, kind)} continues the rollout`,
   }
 }
 
 const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem => ({
   code: 'rollout.apps',
   severity: 'warning',
-  message: `the rollout of ${contentText(plan, kind)} takes no further machine, because it waits for ${apps}`,
+  message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${apps}`,
   hint: `fix the problems that \`muster status\` shows for these apps; to continue without them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 

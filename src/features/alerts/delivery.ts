@@ -50,7 +50,7 @@ const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
 const SHORT = {
   message: 'the receiver refused this event’s text',
-  hint: '`muster events` shows the full text',
+  hint: '`muster events` shows the full text of the event',
 } as const
 
 const REFUSED = 'check the URL in `muster.events`, and whether `format` is what the receiver expects'
@@ -210,7 +210,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       if (webhook === null)
         return no(
           'this machine does not send its events anywhere',
-          'add `muster.events` to its configuration, then run `muster config check && systemctl restart muster`',
+          'add `muster.events` to the machine’s configuration, then run `muster config check && systemctl restart muster`',
         )
       const { name } = status().self
       const now = new Date(clock.now()).toISOString()
@@ -239,7 +239,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
               code: 'events.untold',
               severity: 'warning',
               message: `cannot send events to ${receiverHost(webhook)}: ${why}`,
-              hint: 'check `muster.events.webhook` and the receiver; muster tries again by itself, and keeps the events until then',
+              hint: 'check `muster.events.webhook` and the receiver; muster queues the events and retries automatically',
             },
           ],
     async stop() {

@@ -277,5 +277,5 @@ const refusedApp = ({ name, reason }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
   severity: 'error',
   message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
-  hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
+  hint: `correct the manifest and run \`muster app apply FILE --name ${name}\`, or remove it with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
 })

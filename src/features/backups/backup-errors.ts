@@ -16,16 +16,19 @@ export const asBackupError = (error: unknown): BackupError =>
 export const damaged = (what: string, why: string): BackupError =>
   new BackupError(
     `${what} is damaged, or not a muster backup: ${why}`,
-    'use another copy: see `muster snapshot list`',
+    'use another copy of the backup: see `muster snapshot list`',
   )
 
 export const unreadable = (what: string, error: unknown): BackupError =>
   errorCode(error) === 'ENOENT'
     ? new BackupError(
         `there is no file ${what}`,
-        'see `muster snapshot list`, or give the path of a file on this machine',
+        'see `muster snapshot list`, or specify the path of a file on this machine',
       )
-    : new BackupError(`${what} cannot be read: ${errorText(error)}`, 'check its permissions and its disk')
+    : new BackupError(
+        `${what} cannot be read: ${errorText(error)}`,
+        'check the file’s permissions, and check the disk for errors',
+      )
 
 /** Reports a write failure, such as a full or read-only disk. The backup itself may be intact. */
 const unwritten = (what: string, why: string): BackupError =>
@@ -43,5 +46,5 @@ export const unopened = (what: string, error: unknown): BackupError => {
 export const otherToken = (what: string): BackupError =>
   new BackupError(
     `${what} is encrypted with a token that this machine does not know`,
-    'give the token that the network had at that time: --token-file FILE',
+    'pass the token that was in use when the backup was created, with --token-file FILE',
   )

@@ -42,8 +42,8 @@ export function backupProblems(
             {
               code: `backup.not-copied.${name}`,
               severity: 'warning',
-              message: `muster cannot copy backups to ${name}, which lacks ${names.length === 1 ? names[0] : `${names.length} of them`}: ${error.message}`,
-              hint: `${error.hint}; muster then copies the missing backups by itself`,
+              message: `muster cannot copy backups to ${name}, which is missing ${names.length === 1 ? names[0] : `${names.length} of them`}: ${error.message}`,
+              hint: `${error.hint}; muster then copies the missing backups automatically`,
             },
           ]
     }),

@@ -57,8 +57,8 @@ export async function findBackup(
     }
   }
   throw new BackupError(
-    `could not get ${name} from any server or other place that has it`,
-    'try again; `muster logs` shows why each of them failed',
+    `could not download the backup ${name} from any of its storage locations`,
+    'try again; `muster logs` shows why each download failed',
   )
 }
 

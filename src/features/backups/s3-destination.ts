@@ -99,7 +99,7 @@ export class S3Destination implements BackupDestination {
       if (unread !== undefined)
         throw new BackupError(
           `there is already an archived backup called ${name}`,
-          'give this one another name',
+          'choose a different name for the new backup',
         )
       await bucket.write(this.#keyOf(name), createReadStream(path))
       const back = `${path}.back`

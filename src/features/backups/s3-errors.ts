@@ -67,14 +67,14 @@ export function toBackupError(error: unknown, asked: Asked): BackupError {
     return new BackupError(
       `${asked.host}: ${reason}`,
       isUntrusted
-        ? 'name the CA of its certificate in origin.ca_file'
-        : 'check that this machine can reach it',
+        ? 'set origin.ca_file to the CA certificate of the S3 endpoint'
+        : 'check that this machine can reach the S3 endpoint',
     )
   }
   const refusal = error as Refusal
   const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
-    `${asked.host} answers with HTTP status ${status}, ${[...new Set(texts)].join(': ')}`,
+    `${asked.host} returned HTTP status ${status}, ${[...new Set(texts)].join(': ')}`,
     hintOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
     { cause: error },
   )

@@ -84,7 +84,7 @@ function checkFixedFlags(
   if (differing.length === 0) return written(unknown, here)
   const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
   throw new BackupError(
-    `${what} is from a cluster with ${needed}, but this one has ${found}, which k3s takes only when a cluster is created`,
+    `${what} is from a cluster with ${needed}, but this one has ${found}, which k3s accepts only when a cluster is created`,
     `nothing was changed. Create the cluster again with ${needed} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
   )
 }

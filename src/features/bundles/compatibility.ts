@@ -32,7 +32,7 @@ export function findIncompatibility(
   if (programs.length > 0 && distribution.kind !== settings.distribution)
     return {
       message: `the bundle contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
-      hint: 'make a bundle from the configuration that the machines have',
+      hint: 'create the bundle from the configuration that this cluster’s machines use',
     }
   if (programs.length > 0 && !programs.some((file) => file.arch === arch))
     return {
@@ -45,8 +45,8 @@ export function findIncompatibility(
   if (missing.length === 0) return null
   const brought = distribution.version ?? distribution.kind
   return {
-    message: `the bundle lacks files that this machine’s configuration names (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
-    hint: 'make a bundle from the configuration that the machines have, or give all machines the configuration from which this bundle was made',
+    message: `the bundle is missing files that this machine’s configuration requires (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
+    hint: 'create a bundle from the machines’ current configuration, or apply the bundle’s configuration to all machines',
   }
 }
 

@@ -116,7 +116,7 @@ const noBundle = (path: string, why: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} is not a muster bundle: ${why}`,
-    'create a bundle with `muster bundle make`, on a computer with internet',
+    'create a bundle with `muster bundle make`, on a computer with internet access',
   )
 
 function unreadable(path: string, error: unknown): ContentError {

@@ -18,7 +18,7 @@ const NOT_ENCRYPTED: HostProblem = {
   code: 'disk.not-encrypted',
   severity: 'warning',
   message: 'the cloud-config has `disk_encryption`, but this machine was installed without it',
-  hint: 'remove the machine, and install it again with `muster image serve --wipe`',
+  hint: 'to encrypt the disk, remove the machine from the cluster and reinstall it with `muster image serve --wipe`',
 }
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {

@@ -94,7 +94,7 @@ export class Luks {
   async add(token: Token, passphrase: string, keyFile: string): Promise<number> {
     const { keyslots } = await this.#metadata()
     const slot = OWN_SLOTS.find((each) => !(each in keyslots))
-    if (slot === undefined) throw new EncryptionError('all key slots of the disk are taken')
+    if (slot === undefined) throw new EncryptionError('all LUKS key slots of the disk are in use')
     await this.#run(
       ['luksAddKey', ...FAST_KDF, '--key-slot', String(slot), '--key-file', keyFile],
       '-',

@@ -60,7 +60,7 @@ export async function openByRecoveryKey(device: string, typed: string, name: str
   const { publicHalf, privateHalf } = recoveryPair(typed)
   if (recoveryName(publicHalf) !== recovery.name)
     throw new EncryptionError(
-      `you entered the recovery key ${recoveryName(publicHalf)}, and this disk needs ${recovery.name}`,
+      `you entered the recovery key ${recoveryName(publicHalf)}, but this disk needs ${recovery.name}`,
       'use the recovery key of the image that this machine was installed from',
     )
   const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {

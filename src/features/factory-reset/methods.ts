@@ -78,7 +78,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMe
   }
   if (!hasKairosEntry(at(KAIROS_PATHS.state)))
     throw new NoResetError(
-      'the machine’s boot menu was written by muster 0.1, and has no entry for the reset of Kairos',
+      'the machine’s boot menu was written by muster 0.1, and has no entry for a Kairos factory reset',
       `reinstall the machine with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
     )
   return {

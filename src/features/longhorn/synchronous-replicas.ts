@@ -34,7 +34,7 @@ export function syncLonghornReplicas(
   const problem = (): HostProblem => ({
     code: 'volume.longhorn-unsynced',
     severity: 'warning',
-    message: `a power cut can lose writes of Longhorn’s volumes, because ${directory} cannot be made synchronous: ${error}`,
+    message: `a power failure can lose writes to Longhorn volumes, because synchronous writes cannot be enabled on ${directory}: ${error}`,
     hint: 'install chattr, which is in e2fsprogs, and keep that directory on ext4 or XFS',
   })
   return { problems: () => (error === null ? [] : [problem()]), stop: () => loop.stop() }

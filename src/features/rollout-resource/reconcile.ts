@@ -290,7 +290,7 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
     return {
       ...status,
       phase: 'Superseded',
-      message: `rollout ${seen.rollout.number} replaced it: to get these images again, create another Rollout`,
+      message: `this Rollout was superseded by rollout ${seen.rollout.number}; to deploy its images again, create a new Rollout`,
       nodes: [],
     }
   }

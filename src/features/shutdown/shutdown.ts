@@ -68,12 +68,12 @@ export class Shutdown {
     const { id } = this.#machine
     const plan = this.#machine.plan()
     if (plan === null || memberOf(plan, id) === undefined)
-      return no('this machine is not in a cluster', '`poweroff` switches off this machine alone')
+      return no('this machine is not in a cluster', 'run `poweroff` to shut down only this machine')
     if (!mayOrder(plan, id)) {
       const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
       return no(
         'only a server can shut the cluster down',
-        `run it on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
+        `run the command on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
       )
     }
     const { boot, now } = this.#machine.uptime()

@@ -131,7 +131,7 @@ export const volumeCaller =
       signal.throwIfAborted()
       if (!isUnsupportedCall(error)) throw new Unanswered(to.name)
       throw new VolumeError(
-        `${to.name} runs a muster that has no backups of volumes`,
+        `the muster version on ${to.name} does not support volume backups`,
         `update muster on ${to.name}`,
       )
     })

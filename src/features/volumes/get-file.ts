@@ -35,7 +35,7 @@ async function localRepository(
   const repository = await [own, ...external].find(({ kind }) => kind === store)?.find(await key(), claim)
   if (repository) return repository
   throw new VolumeError(
-    `${own.place()} cannot read the ${store} that has the backup`,
+    `${own.place()} cannot read the ${store} that contains the backup`,
     'run the command on another server',
   )
 }
@@ -94,9 +94,9 @@ export async function* getFile(
     if (node?.type !== 'file' && node?.type !== 'dir')
       throw new VolumeError(
         node === null
-          ? `the backup of ${new Date(backup.at).toISOString()} has no ${request.path}`
-          : `${request.path} is a ${node.type}`,
-        "give the path of a file or folder relative to the volume, without the pod's mount path; --at selects an earlier backup",
+          ? `the backup of ${new Date(backup.at).toISOString()} does not contain ${request.path}`
+          : `${request.path} is a ${node.type}, not a regular file or a directory`,
+        "specify the path of a file or folder relative to the volume, without the pod's mount path; --at selects an earlier backup",
       )
     yield { backup, warnings, tarDepth: node.type === 'dir' ? node.path.split('/').length - 1 : null }
     for await (const chunk of readFromSnapshot(repository, backup.id, node.path, pace))

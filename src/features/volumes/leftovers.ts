@@ -98,7 +98,10 @@ export async function discardCopy(
 ): Promise<object> {
   for (const volume of (await readInventory(api)).volumes) {
     if (isWithin(volume.path, path))
-      throw new VolumeError(`${path} has the volume of ${volume.claim}`, 'delete that claim first')
+      throw new VolumeError(
+        `cannot discard the directory: ${path} has the volume of ${volume.claim}`,
+        'delete that PersistentVolumeClaim first',
+      )
     // Refuse while an operation runs on the volume, because the renamed old directory may then be the
     // only copy of the data.
     if (volume.record?.order && path.startsWith(`${volume.path}.`))

@@ -57,7 +57,7 @@ export async function runTool(tool: string, args: readonly string[], options: To
   if (result.exitCode === 127)
     throw new VolumeError(
       `${tool} is not installed`,
-      'install restic, GNU coreutils, findutils and util-linux on that machine, for example with `apt-get install restic`',
+      'install restic, GNU coreutils, findutils and util-linux on the affected machine, for example with `apt-get install restic`',
     )
   throw new ToolError(tool, serious.slice(0, 4).join('; ') || result.why, result)
 }

@@ -165,7 +165,7 @@ async function* linesOf<T>(
 const isKnown = (error: unknown): boolean => error instanceof DaemonApiError || error instanceof NoDaemonError
 
 const connectionLost = (cause?: unknown): NoDaemonError =>
-  new NoDaemonError('the connection broke while the daemon answered', 'try again', { cause })
+  new NoDaemonError('the connection broke while the daemon was responding', 'try again', { cause })
 
 async function exchange<T>(
   transport: DaemonTransport,
@@ -187,7 +187,7 @@ async function exchange<T>(
     throw new DaemonApiError(
       'MUSTER_E_API_TIMEOUT',
       `the daemon did not answer within ${timeoutMs / 1_000} s`,
-      "check the connection to it, the daemon's log, and whether the machine is overloaded",
+      "check the connection to the daemon, the daemon's log, and whether the machine is overloaded",
     )
   }
 }
@@ -229,8 +229,8 @@ function parse<T>(value: unknown, schema: z.ZodType<T>): T {
 const invalidResponse = (why: string, cause?: unknown): DaemonApiError =>
   new DaemonApiError(
     'MUSTER_E_API_ANSWER',
-    `cannot understand the daemon's answer: ${why}`,
-    'the command and the daemon may have different versions: restart the daemon so that it runs the installed version',
+    `cannot parse the daemon's response: ${why}`,
+    'the CLI and the daemon may have different versions: restart the daemon so that it runs the installed version',
     { cause },
   )
 

@@ -96,10 +96,10 @@ export function adoptDisk(driver: CoreDriver): CommandAnswer {
   const isAsked = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
   if (!isAsked) {
     const message = 'there is nothing to adopt: the state directory was created on this machine'
-    return no(message, '`muster status` says what this node is waiting for')
+    return no(message, '`muster status` shows what this node is waiting for')
   }
   driver.handle({ kind: 'adopt' })
-  return yes('this disk belongs to this machine now')
+  return yes('this machine has adopted the disk and its node identity')
 }
 
 export async function resetMachine(
@@ -111,6 +111,6 @@ export async function resetMachine(
   await leave()
   const { aside } = await resetDirectory(stateDirectory)
   return yes(
-    `moved to ${aside}, nothing was deleted; \`systemctl start muster\` or \`muster up\` starts it as a new node`,
+    `moved to ${aside}, nothing was deleted; \`systemctl start muster\` or \`muster up\` starts the machine as a new node`,
   )
 }

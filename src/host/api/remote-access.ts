@@ -123,7 +123,7 @@ export const isUnsigned = (caller: RemoteCaller, route: Route, request: unknown)
 export const UNSIGNED_COMMAND: AccessDenied = {
   code: 'MUSTER_E_API_UNSIGNED',
   message: 'no operator signed this command, and remote commands must be signed',
-  hint: 'use `muster --cluster`, which signs it',
+  hint: 'use `muster --cluster`, which signs commands with your operator key',
 }
 
 export const FILES_OF_MACHINE: AccessDenied = {

@@ -143,13 +143,13 @@ function badBody({ issues: [issue] }: z.ZodError): Refusal {
 const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
   code: 'MUSTER_E_API_QUERY',
   message: `the query is not valid: ${issue?.path.join('.')} ${issue?.message}`,
-  hint: 'give node=NAME, and for logs age=MS, lines=NUMBER and of=muster, program or all',
+  hint: 'pass node=NAME, and for logs age=MS, lines=NUMBER and of=muster, program or all',
 })
 
 const notFound: Refusal = {
   code: 'MUSTER_E_API_NOT_FOUND',
   message: 'this daemon has no such endpoint',
-  hint: 'the command and the daemon may have different versions: compare `muster version` with the version in `muster status`',
+  hint: 'the CLI and the daemon may have different versions: compare `muster version` with the version in `muster status`',
 }
 const internal: Refusal = {
   code: 'MUSTER_E_API_INTERNAL',

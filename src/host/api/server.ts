@@ -82,7 +82,7 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
       throw new ApiServerError(
         'MUSTER_E_SOCKET',
         `${socketPath} exists and is not a socket`,
-        'move it away, or give another path with --socket',
+        'move the existing file, or choose a different path with --socket',
       )
     }
   } catch (error) {
@@ -92,7 +92,7 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
   if (await answers(socketPath)) {
     throw new ApiServerError(
       'MUSTER_E_SOCKET_IN_USE',
-      `another daemon answers at ${socketPath}`,
+      `another daemon is already listening on ${socketPath}`,
       'stop the other daemon first, or choose a different path with --socket',
     )
   }
@@ -121,7 +121,7 @@ function socketFailed(socketPath: string, error: unknown): ApiServerError {
   return new ApiServerError(
     'MUSTER_E_SOCKET',
     `cannot listen at ${socketPath}: ${reason}`,
-    'with --socket, give a path in a writable directory',
+    'use --socket to choose a path in a writable directory',
     { cause: error },
   )
 }

@@ -179,7 +179,7 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   message: SPACE_ALARM,
   hint:
     kind === 'k3s'
-      ? `raise the quota from 2 GiB to 8: \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete what filled it; or ${MAKE_ROOM}`
+      ? `raise the quota from 2 GiB to 8 GiB: \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore; or ${MAKE_ROOM}`
       : MAKE_ROOM,
 })
 
@@ -202,7 +202,7 @@ export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreE
     hint:
       howToRejoin(cluster) === null
         ? `${RESTORE_HINT}; muster moves the damaged data aside`
-        : `${howToRejoin(cluster)}. It then copies the data from the other servers, and muster moves the damaged data aside. If there is a spare, it takes this server’s place by itself`,
+        : `${howToRejoin(cluster)}. The machine then copies the data from the other servers, and muster moves the damaged data aside. If a spare machine exists, it replaces this server automatically`,
   })
 
 export const unusableDirectory = (path: string, reason: string): DatastoreError =>
@@ -278,15 +278,15 @@ export const forceNewClusterFailed = (output: string): DatastoreError =>
 export const notAnswering = (): HostProblem => ({
   code: 'datastore.not-answering',
   severity: 'warning',
-  message: 'etcd runs but does not answer',
-  hint: 'the reason may be a slow disk or a large log; `muster logs --k3s` shows its full output',
+  message: 'etcd is running but does not answer',
+  hint: 'the reason may be a slow disk or a large log; `muster logs --k3s` shows etcd’s full output',
 })
 
 export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
   severity: 'error',
   message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
-  hint: 'power on or reconnect the missing servers, and the datastore recovers by itself; if most of them are permanently lost, run `muster recover`',
+  hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most of them are permanently lost, run `muster recover`',
 })
 
 export const movedAside = (paths: readonly string[]): HostProblem => ({

@@ -38,7 +38,7 @@ export const checksumMismatch = (
   new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
     `${artefact.name} from ${source} has the SHA-256 ${found}, but ${artefact.sha256} is expected`,
-    'correct the checksum or the URL in the configuration, or put the right file there',
+    'correct the checksum or the URL in the configuration, or replace the file at the source',
   )
 
 export const sizeMismatch = (
@@ -51,7 +51,7 @@ export const sizeMismatch = (
     : new ContentError(
         'MUSTER_E_CONTENT_CHECKSUM',
         `${artefact.name} from ${source} has ${found} bytes or more, but ${artefact.size} are expected`,
-        'correct the size or the URL in the configuration, or put the right file there',
+        'correct the size or the URL in the configuration, or replace the file at the source',
       )
 
 export const tooLarge = (what: string, bytes: number): ContentError =>
@@ -70,7 +70,7 @@ export const nobodyHas = (
     'MUSTER_E_CONTENT_NOBODY',
     `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and it has no download URL`,
     hasOlder
-      ? 'machines with an older muster may have it, but cannot send it to this one: update muster there, or load the file here with `muster bundle load`'
+      ? 'machines with an older muster may have the file, but cannot send it to this machine: update muster there, or load the file here with `muster bundle load`'
       : 'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
   )
 
@@ -83,7 +83,7 @@ export function diskError(error: unknown, what: string): ContentError {
   return new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${what}: ${reason}`,
-    'check that file, its disk and `dmesg`; muster repeats failed downloads by itself',
+    'check the file, and check `dmesg` for disk errors; muster retries failed downloads automatically',
     { cause: error },
   )
 }
@@ -92,5 +92,5 @@ export const noSpace = (what: string, why: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_SPACE',
     `${what}: not enough space (${why})`,
-    'free some space on the file system of the state directory; muster then continues by itself',
+    'free some space on the file system of the state directory; muster then continues automatically',
   )

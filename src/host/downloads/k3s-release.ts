@@ -61,6 +61,6 @@ export async function releaseChecksum(
   throw new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
     `cannot get ${name}: ${redactedUrl(url)} ${found.fault} for ${K3S_FILES[arch]}`,
-    'check whether a login page or a proxy answers at that URL',
+    'check whether a login page or a proxy intercepts requests to that URL',
   )
 }

@@ -72,7 +72,7 @@ export async function openOrigin(
       response.destroy()
       const next = parseUrl(headers.location, at)
       if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:')
-        throw new OriginError('it redirects to a URL without https', true)
+        throw new OriginError('the server redirects to a URL without https', true)
       at = next
       continue
     }
@@ -88,12 +88,16 @@ export async function openOrigin(
     const restMs = retryAfterMs(headers['retry-after'], Date.now())
     const what =
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
-    throw new OriginError(`it answers with ${what}${retryAfterText(restMs)}`, FINAL_STATUS.has(statusCode), {
-      restMs,
-      status: statusCode,
-    })
+    throw new OriginError(
+      `the server responded with ${what}${retryAfterText(restMs)}`,
+      FINAL_STATUS.has(statusCode),
+      {
+        restMs,
+        status: statusCode,
+      },
+    )
   }
-  throw new OriginError(`it redirects more than ${REDIRECTS_MAX} times`, true)
+  throw new OriginError(`the server redirects more than ${REDIRECTS_MAX} times`, true)
 }
 
 /** Formats a URL for messages, without its credentials and query string, which may be secret. */
@@ -110,7 +114,7 @@ export const originContentError = (name: string, url: string, fault: Error): Con
   new ContentError(
     'MUSTER_E_CONTENT_ORIGIN',
     `cannot get ${name} from ${redactedUrl(url)}: ${fault.message}`,
-    'check the URL, the network and the proxy, or, without internet access, bring the file with `muster bundle`; muster keeps trying',
+    'check the URL, the network and the proxy, or, without internet access, transfer the file with `muster bundle`; muster keeps trying',
     { cause: fault },
   )
 
@@ -121,7 +125,7 @@ function parseUrl(text: string, base?: URL): URL {
   } catch {
     // An unparsable URL gets the same error as an unsupported scheme.
   }
-  throw new OriginError('it is not an http or https URL', true)
+  throw new OriginError('the source is not an http or https URL', true)
 }
 
 function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {
@@ -186,7 +190,7 @@ function sizeOf(text: string | undefined, least: number): number | null {
   const size = text === undefined || text === '*' ? null : Number(text)
   if (size === null || (Number.isSafeInteger(size) && size >= least && size <= ARTEFACT_BYTES_MAX))
     return size
-  throw new OriginError(`it reports an invalid size, ${text} bytes`, true)
+  throw new OriginError(`the server reports an invalid size, ${text} bytes`, true)
 }
 
 const ERRNO_MESSAGES: Readonly<Record<string, string>> = {

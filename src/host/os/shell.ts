@@ -64,7 +64,7 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
         `${[program, ...args].join(' ')}: ${result.shortMessage ?? 'it did not run'}`.slice(0, QUOTE_MAX),
-        `check whether ${program} is installed, and whether it works when you run it`,
+        `check that ${program} is installed, and that it works when you run it manually`,
       )
     },
     read: (path) => readFile(join(root, path), 'utf8').catch(() => null),
@@ -111,18 +111,18 @@ export function toolError(
     return new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `the registry refuses ${program}, because of too many requests: ${output}`,
-      `each machine downloads for itself: log in to the registry, or set a mirror nearby, in the settings of ${program}; or run \`muster rollout resume\` later`,
+      `each machine pulls the image separately: log in to the registry, or configure a local mirror, in the settings of ${program}; or run \`muster rollout resume\` later`,
     )
   return new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
     `${[program, ...args].join(' ')} exited with code ${exitCode}: ${output}`,
-    `the log of ${program} may say more`,
+    `check the log of ${program} for details`,
   )
 }
 
 export const unexpectedOutput = (program: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
-    `cannot understand the answer of ${program}: ${why.slice(0, QUOTE_MAX)}`,
-    `muster may not know this version of ${program}`,
+    `cannot parse the output of ${program}: ${why.slice(0, QUOTE_MAX)}`,
+    `muster may not support this version of ${program}`,
   )

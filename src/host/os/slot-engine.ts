@@ -165,6 +165,6 @@ export class SlotError extends HintedError<SlotErrorCode> {
 export const notInAnySlot = (digest: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_NOT_STAGED',
-    `no other slot has the image ${digest}`,
-    'run `muster upgrade` with the former image',
+    `the image ${digest} was not found in any inactive A/B slot`,
+    'reinstall the previous image with `muster upgrade`',
   )

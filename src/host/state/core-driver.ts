@@ -175,7 +175,7 @@ const LEAVE_POLL_MS = 50
 const BATCH_MAX = 256
 
 const STOPPED = no(
-  'the daemon stopped before it answered',
+  'the daemon stopped before it responded',
   'the command may still have been carried out: see `muster history`',
 )
 

@@ -36,7 +36,7 @@ export const refusalWhileDiskFull = ({
   message,
   hint,
 }: HostProblem): { readonly message: string; readonly hint: string } => ({
-  message: `this node cannot do anything while it cannot write to its disk: ${message}`,
+  message: `this node cannot process commands because it cannot write to its disk: ${message}`,
   hint: `${hint}; or run the command on another server`,
 })
 

@@ -23,7 +23,7 @@ export async function takeLock(path: string): Promise<Lock> {
       throw new StoreError(
         'MUSTER_E_STATE_IN_USE',
         `the state directory is in use by another muster${holder === null ? '' : ` (process ${holder})`}`,
-        '`muster status` shows the running daemon; to start another, stop it first, such as with `systemctl stop muster`',
+        '`muster status` shows the running daemon; stop it before you start another daemon, for example with `systemctl stop muster`',
         { pid: holder },
       )
     }
@@ -47,7 +47,7 @@ async function flock(fd: number): Promise<boolean> {
     throw new StoreError(
       'MUSTER_E_STATE_LOCK',
       `cannot lock the state directory: the command flock does not run (${error.code ?? error.message})`,
-      'install util-linux, which has flock',
+      'install util-linux, which provides flock',
       {},
       { cause: error },
     )

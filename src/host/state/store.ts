@@ -162,7 +162,7 @@ async function setAside<T>(path: string, what: string): Promise<LoadedState<T>> 
 const newerError = (path: string, written: number, known: number): StoreError =>
   new StoreError(
     'MUSTER_E_STATE_NEWER',
-    `${path} has version ${written}; this muster only knows versions up to ${known}, and leaves the file as it is`,
+    `${path} has version ${written}, but this muster only supports versions up to ${known}; the file was not modified`,
     'start the newer muster that wrote the file',
     { written, known },
   )

@@ -50,7 +50,7 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `the OS image has an unsupported architecture: ${arch ?? 'an unknown kind'}`,
-      'use a system for x86-64 or arm64',
+      'use an OS image for x86-64 or arm64',
     )
   const copies = await mkdtemp(join(work, 'boot-'))
   const { uefi, hasBios } = ARCHITECTURES[arch]
@@ -97,7 +97,11 @@ export async function readOut(system: string, path: string, work: string): Promi
   const bytes = await readFile(copy)
   // Check the size, because debugfs exits with 0 even if a full disk has truncated its output.
   if (bytes.length === found.size) return bytes
-  throw new DiskError('MUSTER_E_DISK_SPACE', `${path} cannot be copied to ${work}`, 'make room there')
+  throw new DiskError(
+    'MUSTER_E_DISK_SPACE',
+    `${path} cannot be copied to ${work}`,
+    'free up disk space in the destination directory',
+  )
 }
 
 /** The offset of the certificate table's size from the PE header of a 64-bit executable (Microsoft PE format). */

@@ -48,7 +48,7 @@ export async function openImageFile(name: string): Promise<ImageFile> {
     if (!(await stat(path)).isFile())
       throw fileError(
         `${name} is not a file`,
-        `${SUPPORTED_FORMATS_HINT}; on a member, dir:PATH takes a directory`,
+        `${SUPPORTED_FORMATS_HINT}; to use a directory, pass dir:PATH on a cluster member`,
       )
     const outer = await imageFormAt(path)
     const read = outer === 'disk' ? await systemInDisk(path) : await unpackedReader(path)
@@ -90,7 +90,7 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
-        `this computer lacks ${program}, which is needed to read a disk image`,
+        `${program} is required to read a disk image, but is not installed`,
         'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
       )
   const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
@@ -126,7 +126,10 @@ function unreadable(name: string, error: unknown): Error {
   if (error instanceof HintedError) return error
   if (errorCode(error) === 'ENOENT') return fileError(`${name} does not exist`, SUPPORTED_FORMATS_HINT)
   if (errorCode(error) === 'EACCES')
-    return fileError(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
+    return fileError(
+      `no permission to read ${name}`,
+      `if root owns the file, run \`sudo chown "$USER" ${name}\``,
+    )
   return fileError(
     `${name} cannot be read: ${errorText(error)}`,
     'the file may be damaged: build or copy it again',

@@ -117,7 +117,7 @@ export function needDiskTools(
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `muster cannot build disk images for ${arch}`,
-      'use a system for x86-64 or arm64',
+      'use an OS image for x86-64 or arm64',
     )
   needTools([], more, lacks)
 }
@@ -126,7 +126,7 @@ function refuseWithoutRoot(): void {
   if (process.getuid?.() === 0) return
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    'only root can unpack an operating system: its files belong to many users',
+    'only root can unpack an operating system image, because file ownership must be preserved',
     'run the command with `sudo`, or with `fakeroot`, which needs no root',
   )
 }
@@ -139,7 +139,7 @@ async function sourceOf(system: string): Promise<string> {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `${path} does not exist`,
-      'name a file that `docker save` made, or an image in a registry: docker://REGISTRY/NAME:TAG',
+      'specify an archive created by `docker save`, or an image in a registry: docker://REGISTRY/NAME:TAG',
     )
   if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
   return (await readSuperblock(path)) === null ? `ocifile:${path}` : `file:${path}`
@@ -163,7 +163,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
-      'increase --slot, because later systems tend to be larger; or leave --slot out',
+      'increase --slot, leaving space for larger future OS images; or omit --slot',
     )
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
@@ -206,7 +206,7 @@ function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })
   if (code === 'MUSTER_E_SLOT_ARCHITECTURE')
-    return new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the machines’ architecture with --arch', {
+    return new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify the machines’ architecture with --arch', {
       cause,
     })
   const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'

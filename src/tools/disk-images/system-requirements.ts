@@ -152,4 +152,4 @@ async function requireProgram(
 }
 
 const unusableImage = (why: string, hint: string): DiskError =>
-  new DiskError('MUSTER_E_DISK_SYSTEM', `machines cannot boot and use this system: ${why}`, hint)
+  new DiskError('MUSTER_E_DISK_SYSTEM', `this OS image cannot be used to boot the machines: ${why}`, hint)

@@ -51,7 +51,7 @@ export function needTools(
   packages.push(...lacks.map((lack) => lack.package))
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    `this computer lacks ${missing.join(', ')}`,
+    `required programs are not installed: ${missing.join(', ')}`,
     `on Debian and Ubuntu: \`apt install ${[...new Set(packages)].join(' ')}\``,
   )
 }
@@ -77,6 +77,6 @@ export async function runDiskTool(
     : new DiskError(
         'MUSTER_E_DISK_FILE',
         `${tool} failed: ${output}`,
-        'check that file, its disk, and `dmesg`',
+        'check the file named in the error, and check `dmesg` for disk errors',
       )
 }

@@ -17,12 +17,12 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
       ? new DiskError(
           'MUSTER_E_DISK_FILE',
           `${path} is in use on this computer`,
-          `check \`lsblk ${path}\`, and unmount it if it is the USB stick`,
+          `run \`lsblk ${path}\` to confirm that the device is the USB stick, then unmount it`,
         )
       : new DiskError(
           'MUSTER_E_DISK_FILE',
           `${path} cannot be written: ${errorCode(error)}`,
-          'run the command with `sudo`; or name a file, and write that file to the USB stick',
+          'run the command with `sudo`; or write to a regular file, and copy that image to the USB stick',
         )
   })
   try {
@@ -30,14 +30,14 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
     if (size < bytes)
       throw new DiskError(
         'MUSTER_E_DISK_SPACE',
-        `${path} has ${Math.floor(size / MIB)} MiB, and the stick needs ${Math.ceil(bytes / MIB)}`,
+        `${path} has only ${Math.floor(size / MIB)} MiB, but the installer needs ${Math.ceil(bytes / MIB)} MiB`,
         'use a larger USB stick',
       )
     if (!mayOverwrite && !(await isBlank(device, size)))
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
         `${path} is not blank`,
-        `\`lsblk -f ${path}\` shows what is on it; to delete that, add --overwrite`,
+        `\`lsblk -f ${path}\` shows the device’s contents; to erase them, add --overwrite`,
       )
     return device
   } catch (error) {

@@ -37,7 +37,7 @@ const Table = z.object({
 })
 
 const notADisk = (message: string): DiskError =>
-  new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the file that `muster image make` made')
+  new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify a disk image created by `muster image make`')
 
 /** @throws DiskError if the file is not a muster disk image */
 export async function readDiskImage(path: string): Promise<DiskImage> {

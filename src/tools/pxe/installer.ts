@@ -113,9 +113,9 @@ async function readBusybox(system: string, arch: Architecture, work: string): Pr
   if (found != null) return found
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    `the installer needs a static busybox for ${arch}, and neither the system nor this computer has one`,
+    `the installer needs a static busybox for ${arch}, and neither the OS image nor this computer has one`,
     arch === process.arch
       ? 'on Debian and Ubuntu: `apt install busybox-static`'
-      : 'add the package busybox-static to the system, and make the image again',
+      : 'add the package busybox-static to the OS image, and rebuild the disk image',
   )
 }

@@ -33,19 +33,19 @@ export function chooseInterface(name: string | null): BootInterface {
   if (name !== null)
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
-      `${name} has no IPv4 address here`,
-      `interfaces with an IPv4 address: ${known}. On a separate switch: \`ip address add 192.0.2.1/24 dev ${name}\``,
+      `the network interface ${name} has no IPv4 address`,
+      `interfaces with an IPv4 address: ${known}. On an isolated network, assign an address with \`ip address add 192.0.2.1/24 dev ${name}\``,
     )
   if (all.length === 0)
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
       'no network interface of this computer has an IPv4 address',
-      'connect this computer to the machines by cable. On a separate switch: `ip address add 192.0.2.1/24 dev INTERFACE`',
+      'connect this computer to the machines by cable. On an isolated network, assign an address with `ip address add 192.0.2.1/24 dev INTERFACE`',
     )
   throw new ServeError(
     'MUSTER_E_SERVE_CARD',
-    `it is not clear which network interface is connected to the machines: ${known}`,
-    'name the interface with --interface',
+    `cannot determine which network interface is connected to the machines: ${known}`,
+    'select the interface with --interface',
   )
 }
 

@@ -178,8 +178,8 @@ async function checkDhcp(
   if (isDhcp && server !== null)
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
-      `${card.name} has a DHCP server already, ${server}: two of them would disturb the whole network`,
-      'leave out --dhcp: muster works alongside the existing DHCP server; or connect the machines to a separate switch',
+      `${card.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
+      'omit --dhcp: muster works alongside the existing DHCP server; or connect the machines to a separate switch',
     )
   if (!isDhcp && server === null)
     onStep(

@@ -72,13 +72,17 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
 async function workIn(folder: string): Promise<string> {
   const hint = 'choose another folder with `sudo TMPDIR=FOLDER …`'
   const free = await freeBytes(folder).catch((error: unknown) => {
-    throw new DiskError('MUSTER_E_DISK_FILE', `cannot work in ${folder}: ${errorText(error)}`, hint)
+    throw new DiskError(
+      'MUSTER_E_DISK_FILE',
+      `cannot use ${folder} as the build directory: ${errorText(error)}`,
+      hint,
+    )
   })
   if (free < WORK_BYTES)
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
-      `${folder} has ${inMebibytes(free)} free, and the build needs ${inMebibytes(WORK_BYTES)}`,
-      `make room there, or ${hint}`,
+      `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(WORK_BYTES)}`,
+      `free up disk space in that directory, or ${hint}`,
     )
   const work = await mkdtemp(join(folder, 'muster-system-'))
   // apt downloads as an unprivileged user, who must be able to enter this directory.

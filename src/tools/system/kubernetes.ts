@@ -44,7 +44,7 @@ export async function kubernetesFor(
   if (artefact === undefined)
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
-      `distribution.download names no ${kind} for ${arch}`,
+      `distribution.download has no ${kind} binary for ${arch}`,
       'add a download for that architecture, or build for another architecture with --arch',
     )
   const { sha256, url } = artefact
@@ -119,7 +119,7 @@ export async function checkKubernetes(
   if (!failed && versionIn(program, stdout) !== null) return
   throw new DiskError(
     'MUSTER_E_DISK_BUILD',
-    `${kind} does not report its version in the new system: ${all.trim().slice(0, 300) || 'no output'}`,
-    `take the binary of a ${kind} release for the machines’ architecture; if your own build needs libraries, name them in \`packages\``,
+    `${kind} does not report its version in the new OS image: ${all.trim().slice(0, 300) || 'no output'}`,
+    `use the binary of a ${kind} release for the machines’ architecture; if your own build needs libraries, list them in \`packages\``,
   )
 }

@@ -40,7 +40,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
   if (!existsSync(join(root, 'config/debian/install.sh')))
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
-      `this installation of muster lacks the image build scripts: there is no config/debian in ${root}`,
+      `this installation of muster is missing the image build scripts: there is no config/debian in ${root}`,
       'install muster from its Debian package or tarball, and run the command again',
     )
   const script = join(root, 'scripts/bundle.ts')
@@ -53,7 +53,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
         `the checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
-        'run `npm run bundle` there',
+        'run `npm run bundle` in the checkout to see the full error',
       )
   }
   return packageFiles(root)

@@ -239,7 +239,7 @@ describe('a command under an act', () => {
       askFor(stage, leader)
       stage.pass(1_000)
     }
-    expect(askFor(stage, leader).message).toContain(`${b.claim.name} asked first`)
+    expect(askFor(stage, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
     expect(askFor(stage, b)).toMatchObject({ ok: true })
   })
 

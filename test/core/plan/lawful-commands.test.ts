@@ -192,7 +192,7 @@ describe('who is in', () => {
     expect(promote(plan, node, spare)).toBe(`no node is called ${node}`)
     expect(promote(plan, server)).toBe('the node is already a server')
     const many = Array.from({ length: SERVERS_MAX }, (_, i) => nodeId(`voter ${i}`))
-    expect(promote({ ...plan, voters: many })).toBe('there are already 7 servers')
+    expect(promote({ ...plan, voters: many })).toBe('the cluster already has the maximum of 7 servers')
   })
 })
 

@@ -136,7 +136,7 @@ describe('a problem', () => {
     stage.pass(2_000)
     const { message, hint, severity } = problem(stage, a, 'founding.machines-missing')
     expect(severity).toBe('warning')
-    expect(message).toBe('this node has long been waiting for 2 more machines: 1 of 3 are here')
+    expect(message).toBe('this machine is still waiting for 2 more machines: 1 of 3 are here')
     expect(hint).toContain('power on the missing machines')
     stage.switchOn(b)
     stage.switchOn(c)

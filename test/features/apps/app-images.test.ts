@@ -92,7 +92,7 @@ it('the manifest is not applied while a machine lacks the image', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']), {
     isArriving: false,
   })
-  expect(stderr).toContain('not yet on rack-2: the disk is full')
+  expect(stderr).toContain('images to reach rack-2: the disk is full')
   expect(commands).toMatchObject([{ verb: 'archives' }])
 })
 
@@ -104,7 +104,7 @@ it('a dry run changes nothing', async () => {
 it.each([
   ['which the manifest does not name', 'shop:3', () => saved(['shop:2'])],
   ['would still pull', 'shop', () => saved(['shop:latest'])],
-  ['is for arm64, and the machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
+  ['is built for arm64, and the machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
   ['has an image without a name', 'shop:2', () => saved(null)],
   ['has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
   ['is not an image archive', 'shop:2', async () => (await saved(['shop:2'])).subarray(0, 1_550)],

@@ -121,7 +121,7 @@ describe('muster app apply', () => {
 
   it.for([
     [false, 'this machine cannot reapply it'],
-    [true, 'still lacks ConfigMap shop/hours'],
+    [true, 'is still missing ConfigMap shop/hours'],
   ] as const)('fails if a deleted object is not back (on a server: %s)', async ([isServer, words]) => {
     const strays = [{ object: hours, fate: 'deleted' }] as const
     lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]

@@ -35,11 +35,14 @@ it('all that a place missed gets there once it is back, and a warning stays unti
   const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'])
   for (const backup of backups) await outside.put(CLUSTER, backup)
   expect(told()).toMatchObject([
-    { code: 'backup.not-copied.usb', message: expect.stringMatching(/usb, which lacks 3 of them: .*usb/) },
+    {
+      code: 'backup.not-copied.usb',
+      message: expect.stringMatching(/usb, which is missing 3 of them: .*usb/),
+    },
   ])
   mkdirSync(directory)
   await outside.put(CLUSTER, backups[2] ?? expect.fail())
-  expect(told()).toMatchObject([{ message: expect.stringContaining('lacks 2 of them') }])
+  expect(told()).toMatchObject([{ message: expect.stringContaining('is missing 2 of them') }])
   await outside.retryMissing(CLUSTER)
   expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
 })

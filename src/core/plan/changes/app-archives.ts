@@ -11,7 +11,7 @@ export function changeArchives(
 ): Pick<Plan, 'archives'> | CommandRefusal {
   if (settings.k3s === null)
     return refusal(
-      `the distribution is ${settings.distribution}, which runs no containers`,
+      `the distribution is ${settings.distribution}, which cannot run containers`,
       'create a cluster with k3s or k0s to run apps',
     )
   const staying = archives.filter((one) => one.app !== app || ![...drop, add?.sha256].includes(one.sha256))

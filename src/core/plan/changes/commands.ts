@@ -209,7 +209,7 @@ function execute(
         !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
       )
         return refusal(
-          'the cluster’s settings have no room for the names and URLs of the backup’s manifests',
+          'the names and URLs of the backup’s manifests would exceed the size limit of the cluster’s settings',
           'shorten distribution.args or distribution.rules with `muster config edit`, then restore again',
         )
       return { changes, node: id, name: 'restore' }
@@ -353,7 +353,10 @@ function replace(
     return refusal('the old node is not a member of the cluster', 'nothing needs to be done')
   const member = memberOf(plan, by)
   if (old === by || member?.role === 'server')
-    return refusal('only an agent can replace another node', 'name a new node that is not a server yet')
+    return refusal(
+      'only an agent can replace another node',
+      'specify a replacement node that is not a server yet',
+    )
   let prepared: Plan = plan
   if (member === undefined) {
     if (record === undefined) return unknown(by)
@@ -372,7 +375,7 @@ function replace(
 function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
   if (plan.act !== null) return lockHeld(plan)
   if (plan.voters.length >= SERVERS_MAX)
-    return refusal(`there are already ${SERVERS_MAX} servers`, 'demote a server first')
+    return refusal(`the cluster already has the maximum of ${SERVERS_MAX} servers`, 'demote a server first')
   return memberOf(plan, id) === undefined
     ? refusal(
         'the node is not a member of the cluster',
@@ -388,7 +391,7 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (rolloutStep !== null)
     return { changes: rolloutStep.changes, node: rolloutStep.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
-    return refusal(`lock ${attempt} is not held`, 'see `muster lock list`')
+    return refusal(`lock ${attempt} is not held`, 'run `muster lock list` to see the current locks')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
   // If the lock was held to restore a backup, the restore is cancelled and another server's data is used. With k0s the
   // restore is retried instead, because older releases do so and all servers must compute the same result.
@@ -441,7 +444,10 @@ function configure(
       'do not add or remove the Kubernetes settings',
     )
   if (writtenKeys(settings).length > KEYS_MAX)
-    return refusal(`a cluster can have at most ${KEYS_MAX} keys of operators and readers`, 'remove one first')
+    return refusal(
+      `a cluster can have at most ${KEYS_MAX} keys of operators and readers`,
+      'remove an existing key first',
+    )
   if (settings.maxNodes < plan.members.length)
     return refusal(
       `the cluster already has ${plan.members.length} nodes`,
@@ -449,7 +455,7 @@ function configure(
     )
   if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0)
     return refusal(
-      'cannot open admission: a revoked node still knows the token, and could come back with another key',
+      'cannot open admission: a revoked node still has the token, and could rejoin with a new identity',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
@@ -468,7 +474,7 @@ function rollOut(
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (isOsUnderWay(plan))
     return refusal(
-      'a node is rebooting into another image',
+      'a node is rebooting into a different OS image',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
     )
   const error = kubernetesChangeError(plan, change)
@@ -479,8 +485,8 @@ function rollOut(
 
 const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
   refusal(
-    `a command for all machines has not finished yet: ${shownCommand(words)}`,
-    'let it finish, or cancel it with `muster rollout abort`',
+    `a command that runs on all machines has not finished yet: ${shownCommand(words)}`,
+    'wait for the command to finish, or cancel it with `muster rollout abort`',
     true,
   )
 

@@ -41,8 +41,8 @@ export function guardedCommandError(
     )
   if (origin !== node)
     return permanentError(
-      'a command runs only on the machine where it is given',
-      'run the command on that machine',
+      'a machine can request the disruption lock only for a command that it runs itself',
+      'run the command on the target machine',
     )
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
   if (isServer(plan, node) && tooFew !== null && !acceptDowntime)

@@ -13,12 +13,12 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
     return refusal(`the cluster has format level ${levelOf(plan)} already`, 'nothing needs to be done')
   if (level > LEVEL)
     return refusal(
-      `the leader’s muster knows no format level above ${LEVEL}`,
+      `the leader’s muster version supports no format level above ${LEVEL}`,
       'update muster on the leader first',
     )
   if (isOsUnderWay(plan))
     return refusal(
-      'a machine is trying another image, and may yet fall back to an older muster',
+      'a machine is testing another image in a trial boot, and may still roll back to an older muster',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
       true,
     )

@@ -34,7 +34,10 @@ export function changeManifests(
 ): Plan['settings'] | CommandRefusal {
   if (sameManifests(manifests, manifestsOf(plan.settings.k3s))) return plan.settings
   if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seen))
-    return refusal('somebody else changed a manifest in the meantime', 'run the command again')
+    return refusal(
+      'somebody else changed a manifest in the meantime',
+      'run the command again to apply your change to the latest version',
+    )
   return settingsWith(plan, manifests)
 }
 
@@ -44,7 +47,7 @@ function settingsWith(
 ): Plan['settings'] | CommandRefusal {
   if (settings.k3s === null)
     return refusal(
-      `the distribution is ${settings.distribution}, which applies no manifests`,
+      `the distribution is ${settings.distribution}, which does not support manifests`,
       'create a cluster with k3s or k0s to run apps',
     )
   if (datastore.remains !== null)
@@ -58,7 +61,7 @@ function settingsWith(
   return refusal(
     manifests.length > MANIFESTS_MAX
       ? `a cluster can have at most ${MANIFESTS_MAX} manifests`
-      : 'the cluster’s settings have no room for this manifest’s name and URL',
+      : 'adding this manifest’s name and URL would exceed the size limit of the cluster’s settings',
     'put several apps into one manifest, or remove a manifest',
   )
 }

@@ -80,7 +80,7 @@ function unsupportedError(
   return kind === 'command'
     ? refusal(
         `the rollout of a command does not support ${what}`,
-        '`muster rollout abort` cancels it; add `--os` if you mean the last upgrade',
+        '`muster rollout abort` cancels the rollout; add `--os` to select the last OS upgrade instead',
       )
     : refusal(
         `the rollout of settings does not support ${what}`,

@@ -102,7 +102,7 @@ export function lastReplicaVeto(
 
 export const unknownVolumesVeto = (machine: string): Veto => ({
   isUnknown: true,
-  message: `Kubernetes does not answer, so muster cannot tell whether ${machine} has the only copy of a volume`,
+  message: `Kubernetes does not answer, so muster cannot check whether ${machine} has the only copy of a volume`,
   hint: 'try again when `muster status` shows a ready server',
 })
 

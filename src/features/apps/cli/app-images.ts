@@ -55,28 +55,28 @@ export async function archivesFor(
     if (used.length === 0)
       throw new UsageError(
         `${file.name} contains ${joinNames(archive.images)}, which the manifest does not name`,
-        'correct the name or the tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
+        'correct the image name or tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
       )
     if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
       throw new UsageError(
-        `Kubernetes would still pull ${joinNames(used)} from a registry`,
+        `Kubernetes would still pull ${joinNames(used)} from a registry instead of using the uploaded image`,
         'use a tag other than latest, or set `imagePullPolicy: IfNotPresent`',
       )
     if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
       throw new UsageError(
-        `${file.name} is for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
+        `${file.name} is built for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
         `build the image with \`docker build --platform linux/${ofMachines[0]}\``,
       )
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
     if (known?.archives.some(isOther))
       context.remark(
-        `The cluster has ${joinNames(used)} from another file. Running pods keep the old image until they restart.`,
+        `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
       )
   }
   if (/pullPolicy"?: *["']?Always/i.test(manifest))
     context.remark(
-      'warning: a container with `imagePullPolicy: Always` needs its registry, also with --image',
+      'warning: a container with `imagePullPolicy: Always` needs access to its registry, even with --image',
     )
   return all
 }
@@ -128,7 +128,7 @@ async function untilOnMachines(
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the images are not yet on ${lastLine}`,
+    `timed out waiting for the container images to reach ${lastLine}`,
     'the manifest was not applied; the machines keep trying, so run the command again, or omit --image to skip the wait',
   )
 }

@@ -140,7 +140,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   if (missing.length === 0) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${name} lacks ${objectsText(missing)}, and this machine cannot reapply it`,
+    `${name} is missing ${objectsText(missing)}, and this machine cannot reapply it`,
     'run the command on a server, or with --cluster and an operator’s key',
   )
 }
@@ -159,14 +159,14 @@ async function requireWhole(
   if (missing.length > 0)
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `${name} still lacks ${objectsText(missing)}, which Kubernetes is deleting`,
-      'run the command again once that is done; a volume claim is deleted only when no pod uses it',
+      `the app ${name} is still missing ${objectsText(missing)}, which Kubernetes has not finished deleting`,
+      'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it',
     )
   if (state === 'applied') return
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
-    `its other objects may have been applied; correct it and apply it again, or remove it with \`muster app remove ${name}\``,
+    `the manifest’s other objects may have been applied; correct and reapply the manifest, or remove it with \`muster app remove ${name}\``,
     { name, reason },
   )
 }
@@ -188,7 +188,7 @@ function refuseMistakenName(
     old?.objects?.length && old.state !== 'refused' && inBoth(given.objects, old.objects).length === 0
   if (isOther)
     throw new UsageError(
-      `there is an app named ${name}, but it has none of these objects`,
+      `an app named ${name} already exists, and has no objects in common with this manifest`,
       `for a second app choose another --name; \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined

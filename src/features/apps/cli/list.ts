@@ -31,7 +31,8 @@ export function addAppList(app: CliCommand, context: Context): void {
     .action(async (options: JsonOption & SocketOption) => {
       const apps = (await context.connect(options).routes(APP_ROUTES).apps({ check: ALL_APPS })).map(rowOf)
       if (options.json) return context.printJson({ apps })
-      if (apps.length === 0) return context.print('no apps: `muster app apply FILE` adds one')
+      if (apps.length === 0)
+        return context.print('no apps are installed: add one with `muster app apply FILE`')
       const rows = apps.map(({ name, state, sha256, reason }) =>
         [name, state, sha256.slice(0, 12), reason ?? ''].map(plain),
       )

@@ -39,12 +39,15 @@ export async function manifestFrom(
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${label} has the checksum ${sha256Hex(bytes)}, not ${wanted}`,
-      'check that both belong to the same version',
+      'check that the checksum is for this version of the manifest',
     )
   const reading = readManifest(bytes, label)
   if (reading.kind === 'fault') throw new UsageError(reading.message, reading.hint)
   if (reading.objects.length === 0)
-    throw new UsageError(`${label} has no objects`, 'to delete an app, use `muster app remove NAME`')
+    throw new UsageError(
+      `${label} contains no Kubernetes objects`,
+      'to delete an app, use `muster app remove NAME`',
+    )
   for (const { message, hint } of reading.warnings) context.remark(`warning: ${message} (${hint})`)
   return {
     fileName,
@@ -65,7 +68,10 @@ export const appObjectOf = ({
 function urlOf(source: string, checksum: string | undefined): URL {
   const url = URL.parse(source)
   if (url === null || !['http:', 'https:'].includes(url.protocol))
-    throw new UsageError('this is not a valid https:// or http:// URL', 'give a valid URL or a file')
+    throw new UsageError(
+      'the manifest source is not a valid https:// or http:// URL',
+      'specify a valid URL or a file path',
+    )
   if (url.protocol === 'http:' && checksum === undefined)
     throw new UsageError(
       'a download over http:// can be modified in transit',
@@ -85,7 +91,7 @@ function checksumOf(value: string, fileName: string): string {
   if (sha256 !== null) return sha256
   throw new UsageError(
     `--checksum: ${issues[0]?.message}`,
-    'give the 64 hexadecimal digits that `sha256sum FILE` prints',
+    'pass the 64 hexadecimal digits that `sha256sum FILE` prints',
   )
 }
 
@@ -105,10 +111,10 @@ async function read(source: string, label: string, { io }: Context): Promise<Buf
     if (code === 'EISDIR')
       throw new UsageError(
         `${label} is a directory`,
-        'an app is one file: join several with a line --- between them',
+        'an app must be a single file: concatenate the manifests, separated by --- lines',
       )
     const why = code === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
-    throw new UsageError(`${label} ${why}`, 'name a file, an https:// URL, or - for the standard input')
+    throw new UsageError(`${label} ${why}`, 'specify a file, an https:// URL, or - for the standard input')
   }
   return Buffer.concat(chunks)
 }

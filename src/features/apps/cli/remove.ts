@@ -36,7 +36,7 @@ export function addAppRemove(app: CliCommand, context: Context): void {
   withAppOptions(app.command('remove'))
     .argument('<name>', 'an app name from `muster app list`')
     .summary('delete an app and its objects')
-    .description('Deletes the objects of one manifest in Kubernetes, and then the manifest.')
+    .description('Removes an app: deletes its Kubernetes objects, and then its manifest.')
     .addHelpText('after', HELP)
     .action((name: string, options: AppOptions) => remove(name, options, context))
 }
@@ -82,7 +82,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     throw new CliError(
       'MUSTER_E_REFUSED',
       `Kubernetes has not ${doing}: ${reason}`,
-      `Kubernetes keeps trying; run \`muster app remove ${name}\` again once the cause is gone`,
+      `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
   await dropUnusedImages(name, '', options, context)

@@ -77,7 +77,7 @@ async function importK3s(named: string | undefined, options: Options, context: C
     token,
     data,
     program: options.k3s === undefined ? null : resolve(options.k3s),
-    onCopy: () => remark('k3s converts a copy of its data to etcd, which may take some minutes'),
+    onCopy: () => remark('k3s is converting a copy of its data to etcd, which can take several minutes'),
   })
   const { version, keys, needed, files, renamed } = made
   if (options.json) context.printJson({ file, version, keys, distribution: needed, files, renamed })

@@ -42,7 +42,7 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   if (rows.length > 0) context.print([terminal.faint(header), ...lines].join('\n'))
   else if (servers.length === 0)
     context.print(
-      `no backups${silent.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` makes one`,
+      `no backups${silent.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` creates a backup`,
     )
   if (servers.length > 0)
     context.print(

@@ -46,7 +46,7 @@ export async function backUpExisting(wanted: ExistingBackupOptions): Promise<Exi
   } catch (error) {
     throw new BackupError(
       `${file} cannot be written: ${errorText(error)}`,
-      'name a file on a writable disk with enough space',
+      'specify a file on a writable disk with enough space',
     )
   }
   try {

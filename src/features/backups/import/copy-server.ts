@@ -22,15 +22,15 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     if (!['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) throw error
     throw new BackupError(
       `${server} cannot be copied: ${errorText(error)}`,
-      'if the path is a link, mount the disk that it points to; else run this on a working server of the old cluster',
+      'if the path is a link, mount the disk that it points to; otherwise run this on a working server of the old cluster',
     )
   }
   const entries = await readdir(copy, { recursive: true, withFileTypes: true })
   const link = entries.find((entry) => entry.isSymbolicLink())
   if (link !== undefined)
     throw new BackupError(
-      `the copy of ${server} still has the link ${link.name}, through which k3s could change the original`,
-      'copy k3s’ data directory with `cp -aL`, and name the copy with --data-dir',
+      `the copy of ${server} still contains the symbolic link ${link.name}, through which k3s could change the original data`,
+      'copy k3s’ data directory with `cp -aL`, and pass the copy with --data-dir',
     )
 }
 

@@ -69,8 +69,8 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   const { marker, hasLog } = readData(paths)
   if (marker !== null)
     throw new BackupError(
-      `the k3s in ${server} already belongs to muster`,
-      '`muster snapshot save` makes a backup of it',
+      `the k3s in ${server} is already managed by muster`,
+      'use `muster snapshot save` to back up this cluster',
     )
   const sqlite = join(server, 'db/state.db')
   const isSqlite = !hasLog && existsSync(sqlite)
@@ -102,10 +102,10 @@ async function checkReadable(server: string): Promise<void> {
     await readdir(server)
   } catch (error) {
     if (errorCode(error) === 'EACCES')
-      throw new BackupError(`this user may not read ${server}`, 'run this as root')
+      throw new BackupError(`no permission to read ${server}`, 'run this as root')
     throw new BackupError(
       `there is no k3s server in ${server}`,
-      'run this on a server of the old cluster, or name its data directory with --data-dir',
+      'run this on a server of the old cluster, or specify the k3s data directory with --data-dir',
     )
   }
 }

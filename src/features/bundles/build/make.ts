@@ -177,7 +177,7 @@ async function download(
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `the configuration has no URL for ${part.name}, and no file with its checksum is in ${folders.join(' or ')}`,
-      `put the file in that folder as ${names[0]}, or name the folder with --from`,
+      `put the file in that folder as ${names[0]}, or specify its folder with --from`,
     )
   }
   const abort = new AbortController()
@@ -212,7 +212,7 @@ function refuseExisting(path: string): void {
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} already exists`,
-    'move the existing file away, or name another file with --output',
+    'move the existing file, or choose a different path with --output',
   )
 }
 

@@ -54,7 +54,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   if (name === undefined) {
     throw new UsageError(
       `${JSON.stringify(word)} is not the name of a file in a bundle`,
-      'write NAME, or NAME@sha256:DIGEST as `muster bundle load` printed it',
+      'use NAME, or NAME@sha256:DIGEST as `muster bundle load` printed it',
     )
   }
   const file = resolve(options.output ?? name)
@@ -65,7 +65,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${file} already exists`,
-      'move it away, or name another file with --output',
+      'move the existing file, or choose a different path with --output',
     )
   if (options.json) context.printJson({ file })
   else context.print(plain(file))

@@ -54,7 +54,7 @@ export function addBundleMake(bundle: Command, context: Context): void {
   withJson(bundle.command('make'))
     .argument('[config...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .summary('download what a cluster needs into one file')
-    .description('Downloads everything that machines without internet need, into one file.')
+    .description('Downloads everything that air-gapped machines need into one bundle file.')
     .option('--k3s', 'include the official release of k3s, if the configuration names no download')
     .option('--os <image>', 'also include this operating system; can be repeated', collectValues)
     .option(
@@ -85,7 +85,7 @@ async function make(files: readonly string[], options: Options, context: Context
   if (options.k3s && config.settings.cluster.distribution !== 'k3s')
     throw new UsageError(
       `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
-      'omit --k3s, and name the release in distribution.download',
+      'omit --k3s, and specify the release in distribution.download',
     )
   const cluster = options.k3s
     ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
@@ -149,7 +149,7 @@ const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
     if (known !== undefined) return known
     throw new UsageError(
       `unknown architecture --arch ${JSON.stringify(word)}`,
-      `write ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
+      `use ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
     )
   })
 
@@ -167,19 +167,19 @@ function partsToBundle(
     if (part !== null) return part
     throw new UsageError(
       `--os ${JSON.stringify(word)} is not an image`,
-      'write URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
+      'use URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
     )
   })
   const all = [...named.parts, ...systems, ...muster.parts]
   const twice = systems.find((part) => all.some((other) => other !== part && other.name === part.name))
   if (twice !== undefined)
     throw new UsageError(
-      `two files of the bundle would be called ${twice.name}`,
+      `two files in the bundle have the same name, ${twice.name}`,
       'rename one of the files, or put it into another bundle',
     )
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
   throw new UsageError(
-    'there is nothing to put into a bundle: the configuration names no downloads, and you gave no --os',
+    'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
     `add --k3s, or set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
   )
 }

@@ -69,7 +69,7 @@ async function serveDashboard(
   context.keyFor(options)
   if (!isList) await context.connect(options).status()
 
-  const guard = guardForOneBrowser(() => remark(`for another browser: ${guard.address(opened)}`))
+  const guard = guardForOneBrowser(() => remark(`to sign in from another browser: ${guard.address(opened)}`))
   if (isList) addClusters(guard, options, leaving, context)
   else {
     const { path: base, token } = guard
@@ -82,7 +82,11 @@ async function serveDashboard(
     await once(server, 'listening')
   } catch (error) {
     const code = errorCode(error) ?? String(error)
-    throw new CliError('MUSTER_E_REFUSED', `port ${port} cannot be used (${code})`, 'give another --port')
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `port ${port} cannot be used (${code})`,
+      'choose a different port with --port',
+    )
   }
   const opened = (server.address() as AddressInfo).port
   print(guard.address(opened))
@@ -93,7 +97,7 @@ async function serveDashboard(
 
 function portOf({ port = '0' }: Options): number {
   if (/^\d{1,5}$/.test(port) && Number(port) < 65_536) return Number(port)
-  throw new UsageError(`--port ${port} is not a port`, 'give a number up to 65535')
+  throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
 }
 
 function addClusters(

@@ -77,10 +77,10 @@ export function addDisk(program: Command, context: Context): void {
 function ownDisk(): DiskPlaces {
   if (isEncrypted('/')) return diskPlaces('/')
   throw existsSync(diskPlaces('/').run)
-    ? new EncryptionError('only root can use the disk’s keys', 'run the command with `sudo`')
+    ? new EncryptionError('only root can use the disk encryption keys', 'run the command with `sudo`')
     : new EncryptionError(
         'this machine’s disk is not encrypted',
-        'install it from an image with `disk_encryption: true`',
+        'to encrypt the disk, reinstall the machine from an image with `disk_encryption: true`',
       )
 }
 

@@ -29,7 +29,7 @@ export function diskProblems(name: string, report: DiskReport, alive: ReadonlySe
     code: `disk.recovery-fails.${name}`,
     severity: 'error',
     message: `the recovery key slot on the disk of ${name} failed its test, so the disk may now depend entirely on its current unlock servers`,
-    hint: 'back up its volumes, remove the machine, and install it again, on another disk if `dmesg` shows errors',
+    hint: 'back up the machine’s volumes, then remove and reinstall the machine; replace the disk if `dmesg` shows errors',
   }
   return [...unlockServerProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
 }
@@ -93,7 +93,7 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
   if (stranded.length > 0)
     return {
       message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)}`,
-      hint: 'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
+      hint: 'first bring back or add another encrypted machine, or configure an unlock server in `disk_encryption.tang`',
     }
   if (atRisk.length === 0) return null
   return {

@@ -97,7 +97,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   const muster = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
   const promote = role === 'server' ? `, and \`${muster} node promote NAME\` makes it a server again` : ''
   context.remark(
-    `\`${muster} status\` shows the new machine when it is back, or waits for approval${promote}.`,
+    `\`${muster} status\` shows the reset machine once it has rejoined or is waiting for approval${promote}.`,
   )
 }
 
@@ -113,7 +113,7 @@ function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
     : new CliError(
         'MUSTER_E_REFUSED',
         `${word} matches several machines`,
-        'write the whole name, or more of the ID',
+        'specify the full machine name, or a longer prefix of the node ID',
       )
 }
 

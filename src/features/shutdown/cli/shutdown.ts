@@ -62,7 +62,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS)
     throw new UsageError(
       `--timeout ${options.timeout} is out of range: it must be from 10s to 1h`,
-      'give the time within which all machines must be off, such as the runtime of the UPS battery',
+      'specify the time within which all machines must be off, such as the runtime of the UPS battery',
     )
   const { why } = reasonAndKeyOf(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
@@ -84,7 +84,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   if (last === null || !hasReached(last.stage, 'servers'))
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      'the server stopped answering before the shutdown was complete',
+      'the server stopped responding before the shutdown was complete',
       'machines that received the request continue to shut down; to be sure, run the command again on another server',
     )
   const staying = stayingLines(last)

@@ -50,7 +50,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
         code: 'shutdown.failed',
         severity: 'warning',
         message: `this machine did not power off with the cluster: ${record.failure}`,
-        hint: 'power it off yourself, or power the others on; set MUSTER_POWEROFF to use a different poweroff command',
+        hint: 'power this machine off manually, or power the other machines back on; set MUSTER_POWEROFF to use a different poweroff command',
       },
     ]
   const names = status === null ? [] : missing(record, status)

@@ -84,7 +84,7 @@ export async function copyOffSite(
     )
       throw new VolumeError(
         `${server.own.place()} no longer has the volume’s newest backup`,
-        `run \`muster volume save ${claim}\``,
+        `run \`muster volume save ${claim}\` to create a new backup`,
       )
     const to = await store.findOrCreate(key, claim, limited, from)
     const copy = (signal: AbortSignal) => tools.copySnapshots(from, to, [], { ...work, signal })

@@ -339,4 +339,4 @@ const CANCELLED: Reason = {
   message: 'the job was cancelled by an operator',
   hint: 'see `muster volume list`',
 }
-const INTERRUPTED: Reason = { message: 'it was interrupted', hint: 'run the command again' }
+const INTERRUPTED: Reason = { message: 'the job was interrupted', hint: 'run the command again' }

@@ -44,7 +44,7 @@ export async function placeOrder(
           'see `muster volume list`; if the claim was deleted, apply its app again first',
         )
       : new VolumeError(
-          `muster does not save ${claim}: ${other.why}`,
+          `muster does not back up ${claim}: ${other.why}`,
           'back up the volume with the tools of its storage provider',
         )
   }
@@ -160,7 +160,7 @@ function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: 
   if (kind === 'restore' && (order.kind === 'save' || (order.step === 'swap' && !isAlive(view, order.to))))
     return
   throw new VolumeError(
-    `a ${order.kind} of ${claim} is under way: ${order.progress}`,
+    `a ${order.kind} of ${claim} is in progress: ${order.progress}`,
     `wait for the job to finish, or run \`muster volume cancel ${claim}\``,
   )
 }
@@ -172,7 +172,7 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
   const away = absence(volume, view)
   if (away !== null) throw new VolumeError(`${cannot}: ${away.message}`, away.hint)
   if (kind === 'save' && volume.policy.method === null)
-    throw new VolumeError(`${cannot}: it has the annotation ${HOW}: none`, 'remove that annotation')
+    throw new VolumeError(`${cannot}: the claim has the annotation ${HOW}: none`, 'remove that annotation')
 }
 
 async function targetOf(
@@ -193,7 +193,7 @@ async function targetOf(
   if (target === null)
     throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
   if (kind === 'move' && target === volume.machine)
-    throw new VolumeError(`${volume.claim} is on ${target} already`, 'see `muster volume list`')
+    throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
   if (machineCalled(view, target) === null)
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
   // Check that the path is unused on the target, because manually created volumes often share a path across machines.
@@ -233,13 +233,13 @@ async function backupFor(
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       backups.length + silent.length > 0
-        ? `see \`muster volume list ${claim}\`, and make any missing store available`
+        ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
         : 'check that the servers have the folder or bucket in their configuration; to begin without data, delete the claim',
     )
   const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
     throw new VolumeError(
-      `muster cannot tell which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
+      `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
     )
   if (choose(found, true) !== backup) warnings.push('there is a newer live copy, which --live takes')

@@ -50,6 +50,6 @@ export async function followOrder(
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the result of the job on ${claim} is unknown`,
-    'the servers finish or undo it by themselves: see `muster volume list`',
+    'the servers finish or undo the job automatically: see `muster volume list`',
   )
 }

@@ -44,7 +44,10 @@ interface Options extends JsonOption, SocketOption {
 
 async function list(word: string | undefined, options: Options, context: Context): Promise<void> {
   if ([word, options.deleted, options.setAside].filter(Boolean).length > 1)
-    throw new UsageError('a claim, --deleted and --set-aside cannot be combined', 'give one of them')
+    throw new UsageError(
+      'a claim name, --deleted and --set-aside cannot be combined',
+      'specify only one of these arguments',
+    )
   const api = context.connect(options).routes(VOLUME_ROUTES)
   const show = <T>(found: T, lines: (found: T, now: number) => string[]): void =>
     options.json

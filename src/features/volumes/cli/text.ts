@@ -26,7 +26,7 @@ export function parseClaim(word: string): string {
   if (claimSchema.safeParse(claim).success) return claim
   throw new UsageError(
     `${JSON.stringify(word)} is not the name of a claim`,
-    'write NAMESPACE/NAME, as `muster volume list` shows it',
+    'use the form NAMESPACE/NAME, as shown by `muster volume list`',
   )
 }
 
@@ -46,7 +46,7 @@ export function parseTime(text: string, now: Date): number {
   if (!Number.isNaN(at) && timeText(Date.parse(`${day}`)).startsWith(`${day}`)) return at
   throw new UsageError(
     `${JSON.stringify(text)} is not a time`,
-    'write 2026-12-20T07:30Z, "2026-12-20 08:30" for local time, or an age such as 3h',
+    'use a time such as 2026-12-20T07:30Z, "2026-12-20 08:30" for local time, or an age such as 3h',
   )
 }
 

@@ -58,7 +58,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.annotation.${claim}`,
       `muster ignores an annotation of ${claim}: ${policy.mistake}`,
-      `correct it with \`${annotate} KEY=VALUE\``,
+      `correct the annotation with \`${annotate} KEY=VALUE\``,
     )
   if (record === null || policy.method === null) return found
   const { backup, fault, copies } = record
@@ -80,19 +80,19 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
   if (backup?.misfit && policy.method.kind === 'dump')
     warn(
       `volume.unfit.${claim}`,
-      `the backup of ${claim} has no new dump: ${backup.misfit}`,
+      `the backup of ${claim} contains no new database dump: ${backup.misfit}`,
       `make ${COMMAND} write a file in the volume, and set ${DUMP_FILE} to its path relative to the volume`,
     )
   if (backup?.misfit && policy.method.kind === 'paused')
     warn(
       `volume.unfit.${claim}`,
-      `${claim} got only a live copy, from which a database may not start: ${backup.misfit}`,
-      `make room on its disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`; or give it a ${COMMAND}, or ${HOW}=live if it has only plain files (docs/volumes.md)`,
+      `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`; or annotate the claim with ${COMMAND}, or ${HOW}=live if it has only plain files (docs/volumes.md)`,
     )
   if (backup?.isShrunk)
     warn(
       `volume.shrunk.${claim}`,
-      `${claim} is almost empty compared with its earlier backups, so a restore defaults to one of those`,
+      `${claim} is almost empty compared with its earlier backups, so a restore defaults to an earlier backup`,
       `if data was lost, run \`muster volume restore ${claim}\`; otherwise run \`muster volume save ${claim} --accept-size\``,
     )
   const withApp = view.placesWithApp(volume)
@@ -111,14 +111,14 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.not-copied.${claim}`,
       `${lacking.place} lacks the newest backup of ${claim}: ${lacking.fault.message}`,
-      `${lacking.fault.hint}; muster then copies it automatically`,
+      `${lacking.fault.hint}; muster then copies the backup automatically`,
     )
   const damaged = copies.find(({ damage }) => damage !== null)
   if (damaged !== undefined)
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
-      `${save} reads them again; if that fails too, check the disk, move the repository aside (docs/volumes.md says where it is), and save once more`,
+      `${save} verifies the backups again; if that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
   return found
 }

@@ -30,7 +30,7 @@ export async function requireDisks(volume: string, file: string, fstab = '/etc/f
   if (missing !== undefined)
     throw new VolumeError(
       `the disk at ${missing} is not mounted`,
-      `mount it; if you removed the disk on purpose, delete its line from ${configured.includes(missing) ? fstab : file}`,
+      `mount the disk; if you removed the disk on purpose, delete its line from ${configured.includes(missing) ? fstab : file}`,
     )
   await addPaths(file, mounted)
 }

@@ -51,7 +51,7 @@ export class SetAsideCopies {
     return this.#paths.slice(-PROBLEMS_MAX).map((path) => ({
       code: `volume.set-aside.${timeOf(path)}`,
       severity: 'info',
-      message: `a volume's previous data was set aside in ${path}; it may have changes that are in no backup`,
+      message: `a volume's previous data was set aside in ${path}; it may contain changes that were never backed up`,
       hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
     }))
   }

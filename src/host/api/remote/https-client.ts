@@ -113,7 +113,7 @@ function ask(
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
       const hint = 'try again; if it was a command, check `muster history` first'
-      reject(new NoDaemonError(`${whom} ended the connection`, hint, { cause: error }))
+      reject(new NoDaemonError(`${whom} closed the connection`, hint, { cause: error }))
     })
     request.end(body)
   })
@@ -222,12 +222,16 @@ function connectTls(
     socket.once('secureConnect', () => {
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
-      if (id === null) return fail('is not muster: it has another kind of key')
+      if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
       // Do not report an unknown TLS key at the cluster's virtual IP as an attack, because many sites use the same
       // private address and another site's cluster may be responding.
       if (!isMember(id))
-        return fail(`answers as ${id}, which is not a known member`, address.isShared ? null : 'stranger')
-      if (bound !== null && id !== bound.id) return fail('is not the member that was asked before', 'another')
+        return fail(
+          `identifies itself as ${id}, which is not a known member`,
+          address.isShared ? null : 'stranger',
+        )
+      if (bound !== null && id !== bound.id)
+        return fail('is not the member that handled the previous request', 'another')
       const unwanted = whyNot(id)
       if (unwanted !== null) return fail(unwanted)
       clearTimeout(timer)
@@ -282,7 +286,7 @@ function unreachableError(
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
       `the request was not sent to ${name}: ${texts.join('; ')}`,
-      'somebody may be intercepting the connection. Compare the ID with those of `muster node list --json` on a server; if it is right, run `muster context add` again',
+      'somebody may be intercepting the connection. Compare the ID with the output of `muster node list --json` on a server; if the ID is correct, run `muster context add` again',
     )
   }
   const shared = errors.find(
@@ -291,7 +295,7 @@ function unreachableError(
   if (shared !== undefined) {
     return new NoDaemonError(
       `cannot reconnect to the member of ${name} that handled the first step of this command: ${texts.join('; ')}`,
-      'several machines answer at one address, and this command needs the same one for all its steps: run `muster context add` with the address of a single server',
+      'several machines share one address, and this command needs the same machine for all its steps: run `muster context add` with the address of a single server',
     )
   }
   return new NoDaemonError(

@@ -225,13 +225,13 @@ const UNKNOWN_KEY: AccessDenied = {
 }
 const TOO_MANY: AccessDenied = {
   code: 'MUSTER_E_API_TOO_OFTEN',
-  message: `this key already has ${CONNECTIONS_PER_KEY} open connections`,
+  message: `this key already has the maximum of ${CONNECTIONS_PER_KEY} open connections`,
   hint: 'stop some of the running commands that use this key',
 }
 const NO_PLAN: AccessDenied = {
   code: 'MUSTER_E_API_NO_PLAN',
   message: 'this machine is not in a cluster yet, so it cannot verify operator keys',
-  hint: 'try another machine, or wait; `muster status` there says what it is waiting for',
+  hint: 'try another machine, or wait until this machine has joined; `muster status` there shows the progress',
 }
 
 const listenProblem = (address: string, port: number, code: string): HostProblem => ({

@@ -93,7 +93,7 @@ export function startFailover(
         {
           code: 'failover.not-told',
           severity: 'warning',
-          message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so requests still go there: ${lastError}`,
+          message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${lastError}`,
           hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
         },
       ]

@@ -129,8 +129,8 @@ export function peerProblems(
     problems.push({
       code: 'network.peer-refused',
       severity: 'warning',
-      message: `no machine of this network answers at ${listed(refused)}`,
-      hint: 'give that machine the same token as this one, or correct the address under muster.discovery.peers',
+      message: `no machine with this network token responds at ${listed(refused)}`,
+      hint: 'configure the machine at that address with the same token, or correct the address under muster.discovery.peers',
     })
   }
   if (unreachable.length > 0) {
@@ -140,8 +140,8 @@ export function peerProblems(
       severity: isWhole ? 'info' : 'warning',
       message: `cannot reach ${listed(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
       hint: isWhole
-        ? 'if it is this site’s own public address, it may work only from outside; if it is another machine, check that muster runs there'
-        : 'check that muster runs there, that the port is open, and the address under muster.discovery.peers',
+        ? 'if the address is this site’s own public address, it may work only from outside; if it is another machine, check that muster runs there'
+        : 'check that muster runs there, that the port is open, and that the address under muster.discovery.peers is correct',
     })
   }
   return problems

@@ -9,7 +9,7 @@ const KUBE_VIP =
 export const taken = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
   severity: 'error',
-  message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server takes it`,
+  message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server claims the address`,
   hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
 })
 
@@ -24,7 +24,7 @@ export const outside = (address: string): HostProblem => ({
   code: 'address.no-network',
   severity: 'warning',
   message: `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
-  hint: `connect it to that network; if no server is in that network, ${OTHER}`,
+  hint: `connect the server to that network; if no server is in that network, ${OTHER}`,
 })
 
 export const ownAddress = (address: string, device: string): HostProblem => ({

@@ -150,8 +150,8 @@ function podRanges({ cluster }: PreflightConfig): HostProblem[] {
       message: `the range ${range} of ${flag === 'cluster-cidr' ? 'pods' : 'services'} overlaps ${other}`,
       hint:
         kind === 'k0s'
-          ? 'k0s always uses this range: use k3s, or give this machine another network'
-          : `set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so move the other network instead`,
+          ? 'k0s always uses this range: use k3s, or move this machine to a different subnet'
+          : `set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so renumber the overlapping network instead`,
     },
   ]
 }
@@ -210,7 +210,7 @@ async function diskSpace({ cluster, stateDirectory }: PreflightConfig): Promise<
       code: 'disk.small',
       severity: 'warning',
       message: `${place} has only ${amount(free)} free, and distribution.kind ${kind} needs ${amount(needed)}`,
-      hint: 'free some space on that file system, or set muster.state to a directory on a larger one',
+      hint: 'free some space on that file system, or set muster.state to a directory on a larger file system',
     },
   ]
 }

@@ -99,7 +99,7 @@ function checkWatchdog(root: string): CheckResult[] {
   const off: HostProblem = {
     code: 'watchdog.off',
     severity: 'info',
-    message: `nothing uses the watchdog ${real[0]?.name}: if this machine hangs, you must power-cycle it`,
+    message: `nothing uses the watchdog ${real[0]?.name}, so you must power-cycle this machine if it hangs`,
     hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
   }
   const problems = real.length === 0 ? [none] : real.some(({ isOn }) => isOn) ? [] : [off]
@@ -121,8 +121,8 @@ async function checkPeer(text: string): Promise<CheckResult> {
   const problem: HostProblem = {
     code: 'peer.unanswered',
     severity: 'warning',
-    message: `nothing answers at ${host}, ${port}/tcp`,
-    hint: `switch that machine on; on both sides, open ${port}/tcp, and for the mesh the UDP port that \`muster --help\` names`,
+    message: `cannot connect to the peer ${host} on ${port}/tcp`,
+    hint: `check that the peer is running; in both machines’ firewalls, open ${port}/tcp and the mesh UDP port (see \`muster --help\`)`,
   }
   return { name, about: '', problems: [problem] }
 }
@@ -142,7 +142,7 @@ export async function checkRendezvous(wanted: {
       code: 'rendezvous.shut',
       severity: 'warning',
       message: `no rendezvous server responds at this address: ${fault}`,
-      hint: 'correct the address under muster.discovery.rendezvous, or let this machine connect to its port',
+      hint: 'correct the address under muster.discovery.rendezvous, or allow connections to the server’s port in the firewall',
     }
     return { name, about: '', problems: [problem] }
   })

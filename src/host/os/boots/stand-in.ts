@@ -53,7 +53,7 @@ const printable = (text: string): string =>
 
 const inPassive = (why: string): StandIn => ({
   code: 'boot.passive',
-  message: `this machine runs its previous system, because the current one ${why}`,
+  message: `this machine runs its previous system, because the current system ${why}`,
   hint: '`muster upgrade` with the same or a newer image reinstalls the system; `muster run --drain -- reboot` on this machine retries the current system unchanged',
 })
 

@@ -28,7 +28,7 @@ export function recoveryPair(typed: string): { readonly publicHalf: string; read
   if (formatKey(secret).replaceAll('-', '') !== letters)
     throw new EncryptionError(
       'the recovery key is invalid, or has a typing error',
-      `a key has eight groups of five of the letters ${LETTERS}`,
+      `a recovery key consists of eight groups of five letters from ${LETTERS}`,
     )
   const [curve, d] = [createECDH('prime256v1'), hash('sha256', `key ${secret}`, 'buffer')]
   curve.setPrivateKey(d)

@@ -75,7 +75,7 @@ export class BootcTool implements SlotTool {
     if (ref === null && path === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'bootc needs the reference of an image',
+        'bootc requires a container image reference for an upgrade',
         'for example: REGISTRY/NAME@DIGEST',
       )
     }

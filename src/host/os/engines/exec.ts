@@ -119,14 +119,14 @@ function refusal(program: string, command: string, ended: ProgramResult): SlotEr
     return new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `${program} does not support ${command}`,
-      'a rollout needs all five subcommands, which docs/systems.md explains',
+      'the program must implement all five subcommands described in docs/systems.md',
     )
   }
   if (ended.exitCode === LATER) {
     return new SlotError(
       'MUSTER_E_SLOT_LATER',
-      `${program} cannot do \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'it does not say why'}`,
-      'muster tries again by itself',
+      `${program} cannot run \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'it does not say why'}`,
+      'muster retries automatically',
     )
   }
   return toolError(program, [command], ended)

@@ -65,8 +65,8 @@ export class FlatcarTool implements SlotTool {
     if (to === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'flatcar-update needs a version',
-        'give one of Flatcar’s releases',
+        'flatcar-update requires a target version',
+        'specify the version number of a Flatcar release',
       )
     }
     await this.#rejectOtherRebooters()
@@ -83,7 +83,7 @@ export class FlatcarTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
         `update_engine did not write Flatcar ${to}`,
-        '`journalctl -u update-engine` on that machine says why',
+        '`journalctl -u update-engine` on that machine shows the cause',
       )
     }
     if (ended.exitCode !== 0) throw toolError('flatcar-update', args, ended)
@@ -112,7 +112,7 @@ export class FlatcarTool implements SlotTool {
     if (previous === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
-        'the previous system is unknown',
+        'cannot roll back: the previous OS version was not found',
         'Flatcar’s documentation explains manual rollbacks',
       )
     }
@@ -120,7 +120,7 @@ export class FlatcarTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'update_engine has overwritten the previous system with another release',
-        'give the release that you want: `muster upgrade ref:VERSION`',
+        'install the required release explicitly: `muster upgrade ref:VERSION`',
       )
     }
     await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])

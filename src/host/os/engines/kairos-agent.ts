@@ -64,7 +64,7 @@ export class KairosAgentTool implements SlotTool {
     if (source === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'kairos-agent needs a source',
+        'kairos-agent requires an image source for an upgrade',
         'for example: oci:REFERENCE',
       )
     }
@@ -73,8 +73,8 @@ export class KairosAgentTool implements SlotTool {
     if (before !== null) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
-        'another image was already staged since the last boot: kairos-agent would overwrite its copy of the running system',
-        'reboot this machine while the other servers are healthy: it boots the system that it runs now',
+        'cannot stage a second OS image before a reboot, because kairos-agent would overwrite the fallback copy of the running OS',
+        'reboot this machine to allow staging again, but only while the other servers are healthy; the reboot keeps the current OS version',
       )
     }
     await this.#rejectAutoReboot()
@@ -132,7 +132,7 @@ export class KairosAgentTool implements SlotTool {
       if ((await this.#agent('config', 'get', `upgrade.${key}`)).trim() !== 'true') continue
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
-        `the cloud-config has \`upgrade: {${key}: true}\`: kairos-agent would take this machine down while the image is staged`,
+        `the cloud-config has \`upgrade: {${key}: true}\`: kairos-agent would reboot or power off this machine as soon as the image is staged`,
         'remove that setting from the files in /oem and /usr/local/cloud-config: muster reboots this machine during its rollout step',
       )
     }

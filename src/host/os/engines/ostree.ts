@@ -89,7 +89,7 @@ export class OstreeTool implements SlotTool {
     if (from === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
-        'the previous system is unknown',
+        'cannot roll back: the previous OS version was not found',
         'deploy a working commit with `ostree admin deploy`',
       )
     }

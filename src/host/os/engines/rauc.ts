@@ -72,8 +72,8 @@ export class RaucTool implements SlotTool {
     if (bundle === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'rauc needs a bundle',
-        'give the path or URL of the bundle',
+        'rauc requires an update bundle',
+        'specify the path or URL of the bundle',
       )
     }
     await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], { timeoutMs: STAGE_MS })

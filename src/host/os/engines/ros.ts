@@ -38,7 +38,7 @@ export class RosTool implements SlotTool {
     if (ref === null || tag === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'ros needs an image with its tag',
+        'the RancherOS tool ros requires a tagged image for an upgrade',
         `for example: ${RELEASES}:v1.5.8`,
       )
     }

@@ -70,8 +70,8 @@ export class RpmOstreeTool implements SlotTool {
     if (ref === null && path === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        `${this.name} needs a reference`,
-        'give a version, a commit or an image',
+        `${this.name} requires an upgrade target`,
+        'specify a version, a commit or an image',
       )
     }
     if (ref !== null) await this.#deploy(argsFor(ref, digest))
@@ -166,5 +166,5 @@ export const changed = (tool: string, slot: string, next: string | null): SlotEr
   new SlotError(
     'MUSTER_E_SLOT_NOT_STAGED',
     `${tool} would boot ${next ?? 'nothing'} next, not ${slot}`,
-    'another program changed the default boot entry after staging, perhaps the system’s own updates: switch those off, and stage the image again',
+    'another program changed the default boot entry after staging, perhaps the system’s own updates: disable automatic updates, and stage the image again',
   )

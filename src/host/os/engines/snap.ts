@@ -62,7 +62,7 @@ export class SnapTool implements SlotTool {
     if (name === undefined || revision === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'snapd needs a snap and its revision',
+        'snapd requires a snap name and revision for an upgrade',
         'for example: pc-kernel=1234',
       )
     }

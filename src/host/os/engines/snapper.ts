@@ -78,7 +78,7 @@ export class SnapperTool implements SlotTool {
     if (ref === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'transactional-update needs dup, up, patch or an image',
+        'transactional-update requires an upgrade target: dup, up, patch or an image',
         'for example, run `muster upgrade ref:dup`',
       )
     }

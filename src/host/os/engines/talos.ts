@@ -53,7 +53,7 @@ export class TalosTool implements SlotTool {
     if (ref === null || tag === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'talosctl needs an installer with its tag',
+        'talosctl requires a tagged installer image for an upgrade',
         'for example: REGISTRY/installer:v1.13.0',
       )
     }

@@ -171,8 +171,8 @@ export class ToolEngine implements SlotEngine {
     if (written === undefined || slot === after.booted) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${this.#tool.name} says that the image is in ${slot}, ${written === undefined ? 'which it does not list' : 'which is the running one'}`,
-        'look at the status of that tool; the running system is unchanged',
+        `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'which it does not list' : 'which is the running one'}`,
+        'check the status output of the OS update tool; the running system is unchanged',
       )
     }
     const put = { slot: written.slot, own: written.digest, digest: target.digest }

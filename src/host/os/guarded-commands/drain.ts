@@ -27,7 +27,7 @@ const POLL_MS = 500
 const RETRY_MS = 2_000
 const IDLE_MS = 3_600_000
 
-const DRAINING = no('this machine is being drained', 'ask again', true)
+const DRAINING = no('this machine is being drained', 'retry the request until the drain has finished', true)
 
 export function startGuardedCommandDrain({
   mark,

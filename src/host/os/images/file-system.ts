@@ -49,8 +49,8 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
   signal?.throwIfAborted()
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `mke2fs cannot make a file system from ${tree}: ${result.why.slice(0, 500)}`,
-    'e2fsprogs must be installed, and the disk must have room; the slots are unchanged',
+    `mke2fs cannot create a file system from ${tree}: ${result.why.slice(0, 500)}`,
+    'e2fsprogs must be installed, and the disk must have enough free space; the slots are unchanged',
   )
 }
 

@@ -19,7 +19,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `${path} is not an ext2, ext3 or ext4 file system`,
-      'give an image of a root file system, without partitions, not compressed; the slots are unchanged',
+      'use an uncompressed root file system image without a partition table; the slots are unchanged',
     )
   }
   const kernel = await resolve(path, KERNEL)
@@ -29,7 +29,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_KERNEL',
       `the image has no ${missing}`,
-      'an image needs its own kernel and initrd: build it with them; the slots are unchanged',
+      'rebuild the image with a kernel and an initrd; the slots are unchanged',
     )
   }
   const found = kernelArchitecture(await headOf(path, kernel))
@@ -47,8 +47,8 @@ export async function inspectImage(path: string, arch: string = process.arch): P
   if (point !== null) {
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
-      `the image has no directory ${point}, where its system mounts a file system when it boots`,
-      'a slot is read-only, so the image must contain it: `mkdir` it when you build the image; the slots are unchanged',
+      `the image has no directory ${point}, which is needed as a mount point at boot`,
+      'the root file system is read-only, so create the directory with `mkdir` when you build the image; the slots are unchanged',
     )
   }
   return { version: await versionOf(path) }

@@ -229,7 +229,7 @@ async function untar(
   if (/No space left on device/.test(result.stderr)) {
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${tree} has too little room for the image’s files`,
+      `${tree} has too little free space for the image’s files`,
       'free some space on that file system; the slots are unchanged',
     )
   }

@@ -56,7 +56,7 @@ export function parseSignature(text: string): MinisignSignature {
     if (algorithm === LEGACY) {
       throw refused(
         'has minisign’s legacy format',
-        'sign it with minisign 0.10 or newer (option -H on older ones)',
+        'sign the image with minisign 0.10 or newer (option -H on older versions)',
       )
     }
     if (
@@ -72,7 +72,7 @@ export function parseSignature(text: string): MinisignSignature {
   }
   throw refused(
     'is not in minisign’s format',
-    'make it with `minisign -S -m IMAGE`, which writes IMAGE.minisig',
+    'create the signature with `minisign -S -m IMAGE`, which writes IMAGE.minisig',
   )
 }
 
@@ -102,7 +102,7 @@ function verifyDigest(
   if (candidates.length === 0) {
     throw refused(
       `was made with the key ${signature.keyId}, which this machine does not trust`,
-      `sign it with one of ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
+      `sign the image with one of ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
     )
   }
   const global = Buffer.concat([signature.signature, Buffer.from(signature.trustedComment)])
@@ -113,7 +113,7 @@ function verifyDigest(
   if (isGood) return signature.trustedComment
   throw refused(
     'does not match the image',
-    'the image or its signature was changed or damaged: fetch or sign it again',
+    'the image or its signature was changed or damaged: download or sign the image again',
   )
 }
 

@@ -82,7 +82,7 @@ function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { ke
   if (signature === null) {
     throw refuse(
       'the image is not signed, and os.keys requires a signature',
-      'sign it with `minisign -S -m IMAGE`',
+      'sign the image with `minisign -S -m IMAGE`',
     )
   }
   parseSignature(signature)
@@ -106,8 +106,8 @@ async function download(
   if (digest === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
-      'an image from the network needs its digest',
-      'give its SHA-256: `sha256sum IMAGE`',
+      'an image URL requires a digest to verify the download',
+      'specify the SHA-256 digest that `sha256sum IMAGE` prints',
     )
   }
   const name = new URL(url).pathname.split('/').at(-1) ?? ''
@@ -131,7 +131,7 @@ async function checkImage(
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
       `${path} has digest ${digest}, not ${wanted.digest}`,
-      'the image is damaged, or a different one: fetch it again; the slots are unchanged',
+      'the image is corrupt or is not the expected image: download it again; the slots are unchanged',
     )
   }
   await checkSignature(path, wanted, options)
@@ -159,7 +159,7 @@ async function container(
     if (diffIds.length !== manifest.layers.length) {
       throw new SlotError(
         'MUSTER_E_SLOT_IMAGE',
-        `${blobs.name} has ${manifest.layers.length} layers, but ${diffIds.length} diff IDs`,
+        `the image ${blobs.name} is malformed: it has ${manifest.layers.length} layers, but ${diffIds.length} diff IDs`,
         'build the image again; the slots are unchanged',
       )
     }
@@ -239,7 +239,7 @@ async function rootOf(
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${blobs.name} is a nested image index, which muster does not support`,
-    'name one of the images in it by its digest; the slots are unchanged',
+    'specify an image from the index by its digest; the slots are unchanged',
   )
 }
 

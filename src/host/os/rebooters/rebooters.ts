@@ -243,7 +243,7 @@ function problemOf(
   return {
     code: 'os.others-reboot',
     severity: 'warning',
-    message: `muster is not the only program that reboots ${whose}, and the others do not check how many servers are left: ${[
+    message: `muster is not the only program that reboots ${whose}, and the other programs do not check that enough servers stay online: ${[
       ...own,
       ...others,
     ]

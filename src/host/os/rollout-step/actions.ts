@@ -72,7 +72,7 @@ export class RolloutStepActions {
           throw new SlotError(
             'MUSTER_E_SLOT_LATER',
             'the image of a cancelled rollout step is still set to boot next, and only another reboot can undo that on this system',
-            'do not reboot this machine, or go back to the former image with `muster upgrade`',
+            'do not reboot this machine, or reinstall the previous image with `muster upgrade`',
           )
         this.#keepCarried(status)
         await this.#recovery.renew()

@@ -88,9 +88,12 @@ export async function judgeFailedStart(
     }
     if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)
     if (trial === null || !engine.declares.rollbackReboots) await reboot(engine)
-    return new OnTrialError('this system failed its trial: the machine reboots into the previous one', {
-      cause: error,
-    })
+    return new OnTrialError(
+      'the new OS image failed its trial boot, so the machine is rebooting into the previous image',
+      {
+        cause: error,
+      },
+    )
   } catch (failure) {
     await sleep(againMs)
     const message = `cannot tell yet whether this system is on trial: ${errorText(failure)}`

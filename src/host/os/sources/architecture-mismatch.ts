@@ -14,6 +14,6 @@ export function architectureMismatch(
   if (images.some(({ arch }) => arch === null || arch === here)) return null
   return no(
     `there is no image for ${here}, which this machine needs, only for ${images.map(({ arch }) => arch).join(', ')}`,
-    'give an image for every architecture in the cluster, all in one command',
+    'specify an image for every architecture in the cluster, all in one command',
   )
 }

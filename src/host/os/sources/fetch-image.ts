@@ -74,7 +74,7 @@ const unsigned = (what: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     what,
-    'sign it with `minisign -S -m FILE`, as `muster upgrade --help` says',
+    'sign the image with `minisign -S -m FILE`, as described in `muster upgrade --help`',
   )
 
 async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: FetchOptions): Promise<string> {
@@ -94,6 +94,6 @@ function imageFor(target: OsRelease, arch: string | undefined): OsRelease['image
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `the upgrade has no image for ${here}, only for ${target.images.map((candidate) => candidate.arch).join(', ')}`,
-    'give an image for every architecture in the cluster',
+    'specify an image for every architecture in the cluster',
   )
 }

@@ -77,8 +77,8 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
   if (source.kind === 'address') {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
-      'an image from the network needs its digest',
-      'write URL@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
+      'an image URL requires a digest to verify the download',
+      'use URL@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
     )
   }
   if (BY_REFERENCE.has(options.kind) && source.kind === 'registry')
@@ -94,7 +94,7 @@ const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
     `the slots of this machine (${kind}) cannot use an image from ${source}`,
-    'docs/upgrades.md says what each system can use',
+    'docs/upgrades.md lists the image sources that each operating system supports',
   )
 
 async function offerBundled(name: string, wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
@@ -139,8 +139,8 @@ async function offerShared(
 const needsRegistry = (kind: SlotKind): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    `this machine’s OS update tool (${kind}) gets containers only from a registry, not from a file`,
-    'set up a registry at the site, and name it in the tool’s own settings',
+    `this machine’s OS update tool (${kind}) can pull container images only from a registry, not from a file`,
+    'set up a registry at the site, and configure the update tool to use it',
   )
 
 /** The update mechanisms that install a file in their own format, such as a RAUC bundle. */
@@ -159,14 +159,14 @@ export function validateUpload(
   if (form === 'container' && isBuiltHere)
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
-      'os.keys requires a signature of the file system that machines boot, and this is a container image',
-      'create the file system image with `muster image make` and `muster image extract`, sign it, and send it instead',
+      'os.keys requires a signature of the file system that machines boot, but the source is a container image',
+      'create the file system image with `muster image make` and `muster image extract`, sign it, and upgrade with that file',
     )
   if (!isSigned)
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       'the file is not signed, and os.keys requires a signature',
-      'sign it with `minisign -S -m FILE`, and add --signature FILE.minisig',
+      'sign the file with `minisign -S -m FILE`, and add --signature FILE.minisig',
     )
 }
 
@@ -180,7 +180,7 @@ async function offerNative(
   if (architectures.length > 0) {
     throw new SlotError(
       'MUSTER_E_SLOT_ARCHITECTURE',
-      `${source} is for all architectures: each machine’s OS update tool gets the right image`,
+      `cannot select an architecture for ${source}, because each machine’s OS update tool selects the matching image`,
       'omit --arch and any ARCH= prefix',
     )
   }
@@ -194,8 +194,8 @@ async function offerNative(
 export const unsignable = (source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
-    `os.keys requires a signature, and ${source} cannot have one, because it has no digest`,
-    'give an image with its digest; or remove the keys from os.keys, and rely on what the system itself checks',
+    `os.keys requires a signature, and ${source} cannot be signed, because it has no digest`,
+    'specify an image with its digest; or remove the keys from os.keys, and rely on the OS update tool’s own verification',
   )
 
 async function offerReference(
@@ -246,7 +246,7 @@ function checkSigned(
     signature === null
       ? `${name} is not signed, and os.keys requires a signature`
       : `a signature covers only one image, and ${name} has ${chosen.length}`,
-    `for ${architecture}: \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then give --arch ${architecture} --signature os.digest.minisig`,
+    `for ${architecture}: \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then pass --arch ${architecture} --signature os.digest.minisig`,
   )
 }
 
@@ -272,7 +272,7 @@ async function unsigned({ source, architectures }: OfferRequest, options: OfferO
   )
   return new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
-    `os.keys requires a signature: muster made an image from ${source} for you to sign, ${path} on this machine`,
+    `os.keys requires a signature: muster built an image from ${source} for you to sign, and saved it as ${path} on this machine`,
     `run \`minisign -S -m FILE\` on the computer that has the signing key, then on this machine run \`muster upgrade file:${path} --signature FILE.minisig\``,
   )
 }

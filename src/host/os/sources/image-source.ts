@@ -43,6 +43,6 @@ export function parseSource(text: string): ImageSource {
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     `${text} is not an image`,
-    'give oci:REGISTRY/NAME:TAG, ocifile:PATH, ocidir:PATH, dir:PATH, file:PATH or an https URL; paths are absolute',
+    'use oci:REGISTRY/NAME:TAG, ocifile:PATH, ocidir:PATH, dir:PATH, file:PATH or an https URL; paths must be absolute',
   )
 }

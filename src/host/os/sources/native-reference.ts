@@ -47,7 +47,9 @@ export function checkNativeReference(kind: SlotKind, ref: string): string {
     known === undefined
       ? `the slots of this machine (${kind}) do not support ref:`
       : `${kind} does not support ref:${ref.slice(0, LENGTH_MAX)}`,
-    known === undefined ? 'give an image, as `muster upgrade --help` says' : `such as ref:${known.example}`,
+    known === undefined
+      ? 'specify an image instead, as described in `muster upgrade --help`'
+      : `use a reference such as ref:${known.example}`,
   )
 }
 

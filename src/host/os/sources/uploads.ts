@@ -212,7 +212,7 @@ export class Uploads {
     throw new ContentError(
       'MUSTER_E_CONTENT_CHECKSUM',
       `the file arrived with the SHA-256 ${part.sum()}, but ${sha256} is expected`,
-      'the file changed while it was sent, or a disk damaged it: run the command again',
+      'the file changed during the upload, or was corrupted on disk: run the command again',
     )
   }
 
@@ -224,7 +224,7 @@ export class Uploads {
     if ((await free()) >= needed + SPACE_RESERVE) return
     throw new ContentError(
       'MUSTER_E_CONTENT_SPACE',
-      `the file needs ${inMebibytes(needed + SPACE_RESERVE)} in ${this.#options.directory}, and ${inMebibytes(await free())} are free`,
+      `the file needs ${inMebibytes(needed + SPACE_RESERVE)} in ${this.#options.directory}, but only ${inMebibytes(await free())} are free`,
       MAKE_ROOM,
     )
   }
@@ -251,7 +251,7 @@ const MAKE_ROOM =
   'make room on that machine’s disk, and run the command again: the upload resumes where it stopped'
 
 function storageError(error: Error): ContentError {
-  const { code, message } = diskError(error, 'cannot store the file')
+  const { code, message } = diskError(error, 'cannot store the uploaded file')
   const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
   return new ContentError(code, message, hint, { cause: error })
 }

@@ -80,7 +80,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
   if (opened.kind === 'newer') {
     throw new StoreError(
       'MUSTER_E_STATE_NEWER',
-      `${path} has version ${opened.version}; this muster only knows versions up to ${VERSION}, and leaves the file as it is`,
+      `${path} has version ${opened.version}, but this muster only supports versions up to ${VERSION}; the file was not modified`,
       'start the newer muster that wrote the file',
     )
   }
@@ -115,7 +115,7 @@ const damagedIdentity = (path: string, what: string, options?: ErrorOptions): St
   new StoreError(
     'MUSTER_E_IDENTITY_DAMAGED',
     `the identity ${path} cannot be used: ${what}`,
-    'put the file back as it was, or make this a new node with `muster reset`',
+    'restore the original file, or create a new node identity with `muster reset`',
     {},
     options,
   )

@@ -59,7 +59,7 @@ it('are asked for again, with the reason told meanwhile, and then get the order 
   const target = { version: null, images: [image] }
   part.apply({ number: 7, target, window: null, step: { kind: 'wait' } })
   const problem = expect.stringMatching(
-    /slots cannot be read: .* cannot do `status` now: the disk is not there yet/,
+    /slots cannot be read: .* cannot run `status` now: the disk is not there yet/,
   )
   await eventually(() => expect(facts).toMatchObject([{ problem }]))
   const asked = { source: 'ref:v2', architectures: [], signature: null }

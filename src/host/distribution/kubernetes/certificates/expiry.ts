@@ -26,8 +26,8 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   throw new DatastoreError({
     code: `${kind}.clock-past`,
     severity: 'error',
-    message: `this machine’s clock says ${new Date(now).toISOString()}: certificates made now would expire as soon as the clock is set`,
-    hint: 'allow outgoing 123/udp, so that a time server can set the clock, or set it with `date -s`; muster then continues by itself',
+    message: `this machine’s clock is wrong (${new Date(now).toISOString()}): certificates issued now would expire as soon as the clock is corrected`,
+    hint: 'allow outgoing 123/udp, so that a time server can set the clock, or set it with `date -s`; muster then continues automatically',
   })
 }
 

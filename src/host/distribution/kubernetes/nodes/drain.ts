@@ -169,12 +169,12 @@ function podsRemainError(
     left.flatMap((pod) => refusals.get(pod.metadata.uid) ?? [])[0] ?? 'they need more time to terminate'
   return new PodsRemainError(
     `${names.join(', ')}${more} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
-    'run replicas on other machines, correct their PodDisruptionBudget, or give them more time with os.drain_timeout',
+    'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',
   )
 }
 
 const unreachable = (lastError: string): DrainError =>
   new DrainError(
     `could not cordon or drain this machine through the API server: ${lastError}`,
-    'check with `muster status` whether the distribution is ready on this machine',
+    'check with `muster status` whether Kubernetes is ready on this machine',
   )

@@ -138,8 +138,8 @@ export const existingInstallation = (
   return new DatastoreError({
     code: 'datastore.foreign-data',
     severity: 'error',
-    message: `this machine already has a ${kind} that muster did not set up: ${what.join(', and ')}. muster leaves it alone`,
-    hint: `\`${steps.join(' && ')}\` hands the machine over to muster, which then continues by itself. This deletes nothing${kind === 'k3s' ? ', while `k3s-uninstall.sh` would delete the data, the volumes and the program. To keep what runs in that cluster, first run `systemctl stop k3s; muster snapshot import`' : ''}`,
+    message: `this machine already has a ${kind} that muster did not set up: ${what.join(', and ')}. muster does not modify that installation`,
+    hint: `\`${steps.join(' && ')}\` hands the machine over to muster, which then continues automatically. This deletes nothing${kind === 'k3s' ? ', while `k3s-uninstall.sh` would delete the data, the volumes and the program. To keep what runs in that cluster, first run `systemctl stop k3s; muster snapshot import`' : ''}`,
   })
 }
 
@@ -332,7 +332,7 @@ export const noVxlan = (): HostProblem => ({
   code: 'k3s.no-vxlan',
   severity: 'warning',
   message: 'this kernel has no vxlan module, which pods need to reach pods on other machines',
-  hint: 'use a kernel that has it, or write `flannel: host-gw` under muster.distribution on every machine',
+  hint: 'use a kernel that has the module, or set `flannel: host-gw` under muster.distribution on every machine',
 })
 
 export const interfaceMissing = (kind: KubernetesKind, output: string): HostProblem =>
@@ -437,8 +437,8 @@ export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem 
 export const notReady = (kind: KubernetesKind, name: string, what: string): HostProblem => ({
   code: `${kind}.not-ready`,
   severity: 'warning',
-  message: `${kind} runs, but ${what}`,
-  hint: `a start can take minutes on a slow machine; ${logsOf(name)} shows what it waits for`,
+  message: `${kind} is running, but ${what}`,
+  hint: `startup can take several minutes on a slow machine; ${logsOf(name)} shows what it waits for`,
 })
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>

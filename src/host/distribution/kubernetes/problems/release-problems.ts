@@ -9,7 +9,7 @@ const inProgress = (message: string): DatastoreError =>
     code: 'k3s.on-its-way',
     severity: 'info',
     message,
-    hint: 'muster continues by itself',
+    hint: 'muster continues automatically',
   })
 
 export const seekingProgram = (): DatastoreError =>

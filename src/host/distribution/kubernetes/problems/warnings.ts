@@ -18,16 +18,16 @@ export const tooOld = (
 export const noMirrors = (path: string): HostProblem => ({
   code: 'k3s.no-mirrors',
   severity: 'warning',
-  message: `muster.distribution.registry is on, but ${path} names no mirrors, and k3s shares only images from mirrors`,
-  hint: `add a line \`mirrors: {"*": {}}\` there, or delete the file: muster then writes one`,
+  message: `muster.distribution.registry is enabled, but ${path} lists no mirrors, and k3s shares only images from mirrors`,
+  hint: 'add the line `mirrors: {"*": {}}` to that file, or delete the file so that muster generates a new one',
 })
 
 export const noBalancer = (): HostProblem => ({
   code: 'k0s.no-balancer',
   severity: 'info',
   message:
-    'this machine is ARMv7, but the configuration names no k0s for ARMv7. Servers of other architectures therefore choose a load balancer that cannot run here, and this machine is disconnected if the server that it joined through goes down',
-  hint: 'name the binary under muster.distribution.download.arm, and apply that with `muster config apply FILE`',
+    'this machine is ARMv7, but the configuration has no k0s binary for ARMv7. Servers of other architectures therefore choose a load balancer that cannot run here, and this machine is disconnected if the server that it joined through goes down',
+  hint: 'specify the binary under muster.distribution.download.arm, and apply the change with `muster config apply FILE`',
 })
 
 export const oldNetwork = (service: string): HostProblem => ({
@@ -47,7 +47,7 @@ export const certificatesExpiring = (
   code: `${kind}.certificates`,
   severity: 'warning',
   message: `the certificates of ${kind} on this machine ${isOver ? 'expired' : 'expire'} on ${end.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only when it starts`,
-  hint: `${rollingRestartHint(service)}; if systemd or OpenRC runs it, muster does this by itself in the last 45 days`,
+  hint: `${rollingRestartHint(service)}; if systemd or OpenRC manages the service, muster does this automatically in the last 45 days`,
 })
 
 export const podsCutOff = (service: string): HostProblem => ({
@@ -55,7 +55,7 @@ export const podsCutOff = (service: string): HostProblem => ({
   // This is only a warning, because an error would halt the settings rollout that restarts k3s and fixes the problem.
   severity: 'warning',
   message:
-    'pods on this machine cannot reach pods on other machines: their network was lost when the mesh interface was created again',
+    'pods on this machine cannot reach pods on other machines: the pod network was lost when the mesh interface was recreated',
   hint: rollingRestartHint(service),
 })
 

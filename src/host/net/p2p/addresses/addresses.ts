@@ -28,7 +28,7 @@ export function parseAddress(text: string, defaultPort: number = DEFAULT_PORT): 
     throw new NetworkError(
       'MUSTER_E_ADDRESS',
       `${JSON.stringify(text.slice(0, 80))} is not a valid address: ${why}`,
-      `write IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/${DEFAULT_PORT}`,
+      `use IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/${DEFAULT_PORT}`,
     )
   }
 }

@@ -14,7 +14,7 @@ export function listenError(error: unknown, listen: readonly Multiaddr[]): Netwo
     return new NetworkError(
       'MUSTER_E_PORT_TAKEN',
       `cannot listen on ${addresses}: TCP port ${ports} is taken by another program`,
-      `is muster running already? \`ss -ltnp sport = :${ports}\` names the program; or choose another port under muster.listen or with --listen`,
+      `check whether muster is already running: \`ss -ltnp sport = :${ports}\` shows the program; or choose another port under muster.listen or with --listen`,
     )
   }
   const why = text.includes('EADDRNOTAVAIL')
@@ -25,6 +25,6 @@ export function listenError(error: unknown, listen: readonly Multiaddr[]): Netwo
   return new NetworkError(
     'MUSTER_E_LISTEN',
     `cannot listen on ${addresses}: ${why}`,
-    'check muster.listen and --listen: an address of this machine, and a port from 1024',
+    'set muster.listen or --listen to an address of this machine, and a port of 1024 or higher',
   )
 }

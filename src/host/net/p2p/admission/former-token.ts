@@ -79,6 +79,6 @@ const recent = (seen: ReadonlyMap<string, TimesSeen>, times: number, now: number
 export const FORMER_TOKEN: HostProblem = {
   code: 'token.former',
   severity: 'info',
-  message: 'the network’s token was rotated, but this machine’s configuration still has the old one',
+  message: 'the network’s token was rotated, but this machine’s configuration still has the old token',
   hint: '`muster token pin` prints the new token: write it into the configuration, or the machine cannot join again after a reset; keep the old token as long as you have backups that were encrypted with it',
 }

@@ -28,7 +28,7 @@ export function multicastProblem(
     return {
       code: 'network.no-address',
       severity: 'warning',
-      message: `this machine has only a link-local address, ${outward[0]?.address}, at which others cannot reach it`,
+      message: `this machine has only a link-local address, ${outward[0]?.address}, which other machines cannot reach`,
       hint: 'run a DHCP server on this LAN, or let each machine choose an address itself (systemd-networkd: LinkLocalAddressing=yes)',
     }
   }
@@ -37,7 +37,7 @@ export function multicastProblem(
       code: 'network.loopback-only',
       severity: 'warning',
       message:
-        'muster listens only on loopback addresses: others that find this machine by mDNS cannot reach it',
+        'muster listens only on loopback addresses: peers that find this machine by mDNS cannot reach it',
       hint: `listen on an address of the network (muster.listen or --listen), ${PEERS_HINT}`,
     }
   }

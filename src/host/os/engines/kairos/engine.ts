@@ -297,14 +297,14 @@ export class KairosEngine implements SlotEngine {
     if (own === null)
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'this is not the recovery system of a disk from `muster image make`',
+        'this command works only in the recovery system of a disk from `muster image make`',
         'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
     const { slot: next, once } = nextOf(facts)
     if (once)
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
-        'the next boot is a trial of a new image, or uses a one-time boot entry',
+        'cannot repair the system, because the next boot is a trial of a new image, or uses a one-time boot entry',
         'run `reboot` first: if that boot fails, the machine falls back by itself',
       )
     const slot = next === 'passive' ? next : 'active'
@@ -404,7 +404,7 @@ export class KairosEngine implements SlotEngine {
       throw new SlotError(
         'MUSTER_E_SLOT_DIGEST',
         `${image.path} has digest ${read}, not ${image.digest}`,
-        'the image is damaged, or a different one: fetch it again; the slots are unchanged',
+        'the image is corrupt or is not the expected image: download it again; the slots are unchanged',
       )
     }
     await this.#stages.inside(transition)

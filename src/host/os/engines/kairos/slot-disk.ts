@@ -114,7 +114,7 @@ const verificationError = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IO',
     `verification failed: ${path} does not contain what was written`,
-    'the disk is failing: look at `dmesg`; the slots are unchanged',
+    'the disk is failing: check `dmesg`; the slots are unchanged',
   )
 
 /** Reads a file in chunks. Buffers are reused, so a chunk is valid only until the next chunk is requested. */
@@ -196,7 +196,7 @@ export async function whileMounted<T>(
     throw new SlotError(
       'MUSTER_E_SLOT_IO',
       `cannot mount ${device}: ${why}`,
-      'look at `dmesg` for errors of that disk; it is unchanged',
+      'check `dmesg` for disk errors; the disk was not modified',
     )
   }
   try {
@@ -240,6 +240,6 @@ async function remount(mountPoint: string): Promise<void> {
   throw new SlotError(
     'MUSTER_E_SLOT_IO',
     `cannot remount ${mountPoint} for writing: ${result.why}`,
-    'muster must run as root; look at `dmesg` for errors of that disk',
+    'make sure that muster runs as root, and check `dmesg` for disk errors',
   )
 }

@@ -95,8 +95,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
     throw new RegistryError(
       bearer === undefined
-        ? `it offers no login with a name and a password (${offers.slice(0, 100)})`
-        : `its tokens come from ${redactedUrl(realm)}, which is not an https URL`,
+        ? `the registry offers no login with a name and a password (${offers.slice(0, 100)})`
+        : `the registry’s tokens come from ${redactedUrl(realm)}, which is not an https URL`,
       true,
     )
   }
@@ -148,10 +148,10 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
       if (next?.protocol !== 'https:')
-        throw new RegistryError('it redirects to a URL that is not https', true)
+        throw new RegistryError('the registry redirects to a URL that is not https', true)
       at = next
     }
-    throw new RegistryError(`it redirects more than ${REDIRECTS_MAX} times`, true)
+    throw new RegistryError(`the registry redirects more than ${REDIRECTS_MAX} times`, true)
   }
 
   return send
@@ -161,13 +161,13 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
 const hostOf = (domain: string): string => new URL(`https://${domain}`).host
 
 const loginRequired = (host: string): RegistryError =>
-  new RegistryError(`it requires credentials, and os.registries has none for ${host}`, true)
+  new RegistryError(`the registry requires credentials, and os.registries has none for ${host}`, true)
 
 export async function readBounded(response: IncomingMessage): Promise<Buffer> {
   const bytes = await readLimited(response, DOCUMENT_BYTES_MAX).catch((error: unknown) => {
     throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
   })
-  if (bytes === null) throw new RegistryError('it sends a document that is too long', true)
+  if (bytes === null) throw new RegistryError('the registry’s response is too long', true)
   return bytes
 }
 

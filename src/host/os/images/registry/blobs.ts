@@ -47,7 +47,7 @@ export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8A
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     `${name} has no image with the tag ${tag}`,
-    'give a tag that its index.json has, or none if it has only one image',
+    'specify a tag listed in index.json, or omit the tag if there is only one image',
   )
 }
 
@@ -56,7 +56,7 @@ export function requireSmall(descriptor: OciDescriptor, name: string): OciDescri
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${name} has a manifest or configuration of ${descriptor.size} bytes, which is too large`,
-    'check the source; the slots are unchanged',
+    'check the image source; the slots are unchanged',
   )
 }
 

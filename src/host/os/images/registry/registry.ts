@@ -187,7 +187,8 @@ async function saveResponse(
     for await (const chunk of response) {
       const bytes = chunk as Uint8Array
       total += bytes.length
-      if (total > size) throw new RegistryError('it sends more bytes than the layer has', true)
+      if (total > size)
+        throw new RegistryError('the registry sent more bytes than the layer’s declared size', true)
       await file.writeFile(bytes).catch((error: unknown) => {
         throw diskError(path, error)
       })
@@ -208,8 +209,8 @@ function diskError(path: string, error: unknown): SlotError {
     isFull ? 'MUSTER_E_SLOT_SPACE' : 'MUSTER_E_SLOT_IO',
     `${path} cannot be written: ${errorText(error)}`,
     isFull
-      ? 'free some space on that file system; muster keeps what it has fetched'
-      : 'look at `dmesg` for errors of that disk',
+      ? 'free some space on that file system; muster keeps the partial download'
+      : 'check `dmesg` for disk errors',
     { cause: error },
   )
 }
@@ -219,7 +220,7 @@ const unreachable = (what: string, failure: RegistryError): SlotError =>
     'MUSTER_E_SLOT_SOURCE',
     `cannot get ${what}: ${failure.message}`,
     failure.message.includes(LIMITED)
-      ? 'the registry limits requests: log in there, set a mirror (os.registries), or try again later; muster then continues where it stopped'
-      : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then continues where it stopped',
+      ? 'the registry is rate-limiting requests: log in there, set a mirror (os.registries), or try again later; muster then resumes the download'
+      : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then resumes the download',
     { cause: failure },
   )
