@@ -1,4 +1,6 @@
-/** Protects Longhorn's last replica, tells rollouts and failover about replicas, and makes their writes durable. */
+/**
+ * Integrates Longhorn: protects a volume's last replica, reports replicas to rollouts and failover, and syncs writes.
+ */
 
 import { existsSync } from 'node:fs'
 import * as z from 'zod'
@@ -25,11 +27,12 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
   replicatedVolumes: readLonghornVolumes,
   peerCalls: [handleCall(IS_INSTALLED, () => [existsSync(INSTALLATION)])],
   async veto({ kind, node }) {
-    // Reboots need no veto, because a rollout already waits for degraded volumes (core/rollouts/apps-wait.ts).
+    // Never block a reboot here, because a rollout already waits for degraded volumes (core/rollouts/apps-wait.ts).
     if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
     const lock = context.driver.plan()?.act
     const leaving = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
-    // An unreachable machine may be removed, because nothing can be copied from it. It may not be erased.
+    // Skip the last-replica check when an unreachable machine is removed, because its replicas cannot be copied anyway.
+    // A factory reset is always checked, because it destroys the replicas.
     const usable = context
       .members()
       .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leaving))
@@ -42,7 +45,7 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
         machine,
         usable.map(({ name }) => name),
       )
-    // Only a factory reset destroys data on a machine that has never run Longhorn.
+    // The replicas are unknown. Let the machine leave only if it has never run Longhorn and is not going to be erased.
     const isHarmless = kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED, {})) === false
     return isHarmless ? null : unknownVolumesVeto(machine)
   },
