@@ -144,7 +144,11 @@ function story(): void {
       distribution: 'k3s',
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
       more: { promote: 'any', backups: { s3: BUCKET, s3_credentials_file: `${SHARED_PATH}/keys` } },
-      settings: { bin: testedK3s.binary, args: [...WITH_ADD_ONS, '--disable=traefik,servicelb'] },
+      settings: {
+        bin: testedK3s.binary,
+        args: [...WITH_ADD_ONS, '--disable=traefik,servicelb'],
+        agent: { args: WITH_ADD_ONS.filter((arg) => !arg.startsWith('--disable')) },
+      },
     })
     cluster.lab.share('keys', KEYS)
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
@@ -282,6 +286,12 @@ function story(): void {
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')
     const [before, first] = [await photos(), await sqlite('select max(id) from sales')]
+    const cancelled = tries(`volume move till --to ${server.name} --yes`)
+    await expect
+      .poll(async () => (await listedOn(server, TILL.claim)).order?.progress, SOON)
+      .toContain('while the app runs')
+    await muster('volume cancel till')
+    expect((await cancelled).stderr).toContain('cancelled by an operator')
     await muster(`volume move till --to ${server.name} --yes`)
     const movedAt = Date.now()
     // `at` is the Julian day in milliseconds.
@@ -302,6 +312,7 @@ function story(): void {
     const events = () => askText(server.place.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
     await sh(provider, 'nft delete table ip cut')
+    expect((await tries('volume save till')).stderr).toContain('almost empty')
     await muster('volume save till --accept-size')
     await expect
       .poll(() => listedOn(server, NOTES_CLAIM), SOON)
