@@ -242,6 +242,7 @@ function story(): void {
   it('make a dump if an annotation says so', async () => {
     const annotate = (rest: string) =>
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
+    const consistent = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()
     await annotate('=seq 100000 >&2; exit 7')
     expect((await tries('volume save till')).stderr).toMatch(/exit code:? 7/)
     await annotate(`=sqlite3 /data/till.db '.dump sales' > /data/dump.sql`)
@@ -250,6 +251,9 @@ function story(): void {
     await inPod(TILL, 'rm dump.sql')
     await muster('volume restore till --yes')
     await expect.poll(() => inPod(TILL, 'tail -n 1 dump.sql'), SOON).toBe('COMMIT;')
+    // The database beside the dump is a live copy and may be corrupt, so the later tests must not use it.
+    await muster(`volume restore till --at ${consistent} --yes`)
+    await untilAnswers(TILL)
   })
 
   it('are backed up with 2 GB while no call by name fails, and one file can be fetched', async () => {
