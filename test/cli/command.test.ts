@@ -14,7 +14,7 @@ describe('a command that does not exist', () => {
     ['install', 'did you mean `muster up`?'],
     ['uninstall', 'did you mean `muster reset`?'],
     ['approve', 'did you mean `muster node approve`?'],
-    ['get', 'the commands are up, status'],
+    ['describe', 'the commands are up, status'],
     [
       'constructor',
       'the commands are up, status, top, doctor, token, config, node, run, lock, rollout, upgrade',

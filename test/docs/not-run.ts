@@ -6,6 +6,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   // Other tests take these from the pages, too.
   'it needs pods with volumes, and a bucket: test/k3s/volumes-with-app.test.ts': [
     'muster volume ',
+    'muster --cluster shop volume get',
     'muster config set volume_backups',
     'muster snapshot restore s3://',
     'kubectl -n kube-system get secret muster-volume-backups',

@@ -22,7 +22,7 @@ ${Object.entries(PROBLEMS)
   .join('')}`
 
 /** A text as a value: after `(`, `:`, `?` or `=`, but not in a comparison, a list or a type. */
-const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}-]+)['`]/g
+const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}()-]+)['`]/g
 
 /** Each `${…}` becomes `*`. */
 const valuesIn = (source: string): string[] =>

@@ -125,7 +125,7 @@ describe.each([
     for (const each of [agent, server])
       expect(await server.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
     expect(await agent.prepareReset(server, MARK, signal)).toMatchObject({
-      message: 'server: only a server may ask another machine for this information or action',
+      message: 'server: only a server may ask another machine to perform a factory reset',
     })
     expect(heard).toEqual([
       { order: ORDER, from: server.id },
