@@ -19,7 +19,7 @@ const scene = (): Nodes => {
  * count the origin's bytes disable these timeouts. test/core/file-sources.test.ts covers them with a fake clock.
  */
 function disableOriginFallback(): void {
-  const timeouts: Record<`CONTENT_${'SETTLE' | 'TURN' | 'STALL'}_MS`, number> = timing
+  const timeouts: Record<'CONTENT_SETTLE_MS' | 'DOWNLOAD_STAGGER_MS' | 'CONTENT_STALL_MS', number> = timing
   for (const name of ['CONTENT_SETTLE_MS', 'DOWNLOAD_STAGGER_MS', 'CONTENT_STALL_MS'] as const) {
     const spy = vi.spyOn(timeouts, name, 'get').mockReturnValue(3_600_000)
     onTestFinished(() => spy.mockRestore())
