@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
+import { S3_REGION } from '../../lab/s3/bucket.ts'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { randomFrom } from '../../sim/random.ts'
 import { SimulatedServer } from '../../sim/volumes/server.ts'
@@ -47,7 +48,7 @@ it('the key of an interrupted `restic init` is deleted from the bucket, but not 
   const address = `http://127.0.0.1:${port}/backups`
   const store = bucketStore({
     address,
-    region: 'us-east-1',
+    region: S3_REGION,
     credentialsFile: keys,
     origin: { caFile: null, env: {} },
     ...PACE,
