@@ -16,9 +16,7 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   const { runs, say } = bench
   const parts = realParts(process.env)
   if (parts === null) {
-    say(
-      'apps: left out, for the double runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images',
-    )
+    say('apps: left out, for the fake runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images')
     return []
   }
   const chart = fileIn(process.env, 'CNPG_CHART', constants.R_OK)

@@ -1,5 +1,5 @@
 /**
- * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the double can play all of it;
+ * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the fake can play all of it;
  * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
  */
 import { cpSync } from 'node:fs'
@@ -21,7 +21,7 @@ const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 const RECORD = `/api/v1/namespaces/kube-system/configmaps/${recordName('pvc-till')}`
 const FOLDER = `${SHARED_PATH}/usb`
 
-describeNeeds(['double'], 'a volume on an agent', () => {
+describeNeeds(['fake'], 'a volume on an agent', () => {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost

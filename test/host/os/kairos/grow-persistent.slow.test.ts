@@ -1,5 +1,5 @@
 /**
- * On loop devices, with the real kernel, sfdisk and partx. A double stands for resize2fs, because containers
+ * On loop devices, with the real kernel, sfdisk and partx. A fake stands for resize2fs, because containers
  * lack the capability to grow a mounted file system; test/boot/real-kairos.test.ts has the real one.
  */
 import { execFileSync } from 'node:child_process'
