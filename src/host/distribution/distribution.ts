@@ -45,7 +45,7 @@ export interface Distribution {
 }
 
 export interface DistributionOptions {
-  /** The distribution (k3s, k0s or etcd) whose data muster looks for on disk until the plan names a distribution. */
+  /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */
   readonly expected?: DistributionKind
   /** The state directory for standalone etcd. */
   readonly directory: string
@@ -90,7 +90,7 @@ class SwitchingDistribution implements Distribution {
   #order: DistributionOrder | null = null
   #change: Promise<void> | null = null
   #isStopped = false
-  /** Deletes the downloaded k3s or k0s files once the cluster no longer runs Kubernetes. */
+  /** The downloaded k3s or k0s files, which are deleted once the cluster no longer runs Kubernetes. */
   readonly #left: SharedFiles
   readonly #stopping = new AbortController()
 
@@ -132,8 +132,8 @@ class SwitchingDistribution implements Distribution {
   }
 
   /**
-   * Whether the downloaded Kubernetes files can be deleted. The kind `none` is not sufficient by itself, because the
-   * kind is also `none` while the cluster's settings are still unknown.
+   * Whether the downloaded Kubernetes files can be deleted. The distribution kind `none` does not prove that they are
+   * unused, because the kind is also `none` while the cluster's settings are still unknown.
    */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')

@@ -39,8 +39,8 @@ export function readMarker(path: string): Marker | null {
 }
 
 /**
- * Whether a datastore reset may reuse the data on disk (`found`). The data must belong to the same cluster, and its
- * epoch must be below the wanted epoch but not below `made`, in which the datastore was created.
+ * Whether a datastore reset may reuse the data on disk (`found`). The data must be from an earlier generation (epoch)
+ * of the same cluster, and must not predate `made`, the epoch in which the current datastore was created.
  */
 export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
   found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch

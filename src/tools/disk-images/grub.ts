@@ -8,7 +8,10 @@ import { GRUB_MODULES, runDiskTool } from './tools.ts'
 /** The GRUB modules to embed. Debian's signed GRUB also has these modules, and cannot load additional modules. */
 const MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
-/** Enables the serial console for BIOS only. The UEFI console already includes it, so lines would appear twice. */
+/**
+ * Enables GRUB's serial console on BIOS machines. UEFI already writes to the serial port, so enabling the console there
+ * would print each line twice.
+ */
 const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
 export interface Grub {

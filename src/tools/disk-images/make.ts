@@ -41,7 +41,10 @@ export interface MakeDiskOptions {
   readonly output: string
   /** Whether to replace an existing disk image at `output` once the new image is complete. */
   readonly replaces: boolean
-  /** The Node.js name of the target architecture. If null, it is detected, or is the host's for a container image. */
+  /**
+   * The target architecture, as Node.js names it. If null, it is detected from the OS image's kernel. For a container
+   * image, the default is the build host's architecture.
+   */
   readonly arch: string | null
   readonly cloudConfig: string
   /** Additional files to store with the cloud-config, by path relative to /oem. */
@@ -65,7 +68,10 @@ export interface MadeDisk {
   readonly bytes: number
 }
 
-/** @param system docker://REGISTRY/NAME:TAG, or a path: archive, OCI layout, root or file system image */
+/**
+ * Builds a bootable disk image from an OS image.
+ * @param system docker://REGISTRY/NAME:TAG, or the path of an archive, OCI layout, root directory or file system image
+ */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
   const { output, signal, onStep } = options
   const refuseTaken = options.replaces ? refuseAllButDisk : refuseExisting
@@ -86,8 +92,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const programs = await bootProgramsOf(image.path, work)
     if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
-    // The disk holds the OS image three times: in both slots and for recovery. A user's own image
-    // file is copied once more.
+    // The build needs space for three copies of the OS image: two slots and recovery. An image file that the user
+    // supplied needs space for a fourth copy.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
@@ -127,7 +133,7 @@ function refuseWithoutRoot(): void {
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
     'only root can unpack an operating system image, because file ownership must be preserved',
-    'run the command with `sudo`, or with `fakeroot`, which needs no root',
+    'run the command with `sudo`. If you have no root access, use `fakeroot` to simulate it',
   )
 }
 
@@ -163,7 +169,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
-      'increase --slot, leaving space for larger future OS images; or omit --slot',
+      'omit --slot to use the default size, or increase --slot and leave space for larger future OS images',
     )
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)

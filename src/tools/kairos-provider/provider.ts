@@ -157,7 +157,7 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   const shipped = await textIn(join(root, dirname(dirname(muster)), 'share/muster/muster.initd'))
   if (found === null && shipped === null) {
     throw new Error(
-      `there is no /${service}: the image must contain it (share/muster/muster.initd of the tarball)`,
+      `there is no /${service}: add the file to the image (copy share/muster/muster.initd from muster’s tarball)`,
     )
   }
   // Update muster's OpenRC script, because /etc/init.d survives upgrades and may have the script of an earlier image.
@@ -208,7 +208,7 @@ function install(data: unknown, { version }: ProviderMachine): PluginResponse {
 }
 
 const withoutToken = (distribution: string): string =>
-  `muster does not start Kubernetes without a token, and \`${distribution}:\` is enabled: for a single machine, write \`muster: {token: …}\` with the token of \`muster token new --expect 1 --network NAME\``
+  `muster does not start Kubernetes without a token, although \`${distribution}:\` is enabled. For a single machine, write \`muster: {token: …}\` with a token from \`muster token new --expect 1 --network NAME\``
 
 function tokenIn(data: unknown): string | null {
   const { muster, p2p } = blocksOf(data)

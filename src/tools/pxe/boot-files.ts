@@ -78,7 +78,7 @@ function whyUnsigned(signed: SignedPrograms | null, { card, isDhcp, isUnsigned }
   if (signed === null) return NEEDS_SECURE_BOOT_OFF
   if (isUnsigned) return 'with --unsigned, machines need Secure Boot off until they are installed'
   if (isDhcp || signed.networkGrub.includes(FOLLOWS_PROXY)) return null
-  return `this system’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. It can stay on with --dhcp on a separate switch, with \`muster image stick\`, or with next-server ${card.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
+  return `this image’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. To keep Secure Boot on, use --dhcp on a separate switch, use \`muster image stick\`, or set next-server ${card.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
 }
 
 interface BootPlace {

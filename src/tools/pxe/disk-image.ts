@@ -39,7 +39,10 @@ const Table = z.object({
 const notADisk = (message: string): DiskError =>
   new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify a disk image created by `muster image make`')
 
-/** @throws DiskError if the file is not a muster disk image */
+/**
+ * Reads the partition layout of a disk image.
+ * @throws DiskError if the file is not a muster disk image
+ */
 export async function readDiskImage(path: string): Promise<DiskImage> {
   await access(path, constants.R_OK).catch((error: unknown) => {
     const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`

@@ -65,7 +65,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
       `dnsmasq exited: ${explainDenial('dnsmasq', output) || 'it gave no reason'}`,
-      '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
+      'check with `ss -lunp` whether another program uses UDP port 67, 69 or 4011 on this computer',
     )
   })
   // Avoid an unhandled rejection. Callers that await `ended` still get the error.

@@ -21,8 +21,8 @@ export interface Machine {
 }
 
 /**
- * The states that installers report. If the disk has data, `waits` means it needs confirmation,
- * and `asks` needs --wipe.
+ * The states that installers report. Two states mean that the disk already has data: with `waits` the installer waits
+ * for confirmation, and with `asks` the user must pass --wipe.
  */
 const REPORTED = [
   'writing',
@@ -66,7 +66,7 @@ const MACHINES_MAX = 4_096
 /** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
 const DOWNLOAD_TIMEOUT_MS = 45_000
 const NO_DOWNLOAD_TEXT =
-  'sent a PXE request, but loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
+  'sent a PXE request, but loaded nothing. Open UDP ports 69 and 4011 in this computer’s firewall, and switch off any other PXE server. If that does not help, use --dhcp on a separate switch, use `muster image stick`, or set next-server and the boot file name in your DHCP server'
 /** How long to wait for the installer's first report. Hardware needs under a minute, but emulators are slower. */
 const INSTALLER_TIMEOUT_MS = 300_000
 const NO_REPORT_TEXT =
@@ -88,7 +88,7 @@ const STEPS: Readonly<Record<string, string>> = {
 const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   [
     STEPS['bios.0'],
-    'loaded the boot loader, which then requested no files. Let the machine boot with UEFI, or use `muster image stick`',
+    'loaded the boot loader, which then requested no files. Switch the machine to UEFI boot, or use `muster image stick`',
   ],
   [
     STEPS['uefi.efi'],
@@ -113,7 +113,10 @@ export class Machines {
   readonly #onChange: (machine: Machine) => void
   readonly #kinds: readonly number[]
 
-  /** @param kinds the PXE client architecture types that the image supports */
+  /**
+   * Creates a tracker that calls `onChange` when a machine's boot or installation state changes.
+   * @param kinds the PXE client architecture types that the image supports
+   */
   constructor(kinds: readonly number[], onChange: (machine: Machine) => void) {
     this.#kinds = kinds
     this.#onChange = onChange

@@ -163,7 +163,7 @@ function refuseWithoutRoot(): void {
   if (process.getuid?.() === 0) return
   throw new ServeError(
     'MUSTER_E_SERVE_HERE',
-    'only root can serve machines that boot from the network',
+    'only root can run the network boot (PXE) server',
     'run the command with `sudo`',
   )
 }
@@ -179,11 +179,11 @@ async function checkDhcp(
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
       `${card.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
-      'omit --dhcp: muster works alongside the existing DHCP server; or connect the machines to a separate switch',
+      'omit --dhcp, so that muster works alongside the existing DHCP server. Alternatively, connect the machines to a separate switch',
     )
   if (!isDhcp && server === null)
     onStep(
-      `no DHCP server answers on ${card.name}, and machines need one: check the cable, or use --dhcp on a separate switch`,
+      `no DHCP server answers on ${card.name}, but the machines need DHCP to boot: check the cable, or use --dhcp on a separate switch`,
     )
 }
 

@@ -20,7 +20,7 @@ const REQUESTS_BURST = 128
 /** The limit on handshakes examined per client IP. Checking a handshake against one key takes 15 µs. */
 const HANDSHAKES_PER_SECOND = 20
 const HANDSHAKES_BURST = 128
-/** The rate limit key shared by all source addresses that have no pending request. */
+/** Packets from IP addresses that have not asked for their public port share one rate limit, under this key. */
 const NO_CLIENT = ''
 
 interface PortRequest {

@@ -70,7 +70,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
 }
 
 async function workIn(folder: string): Promise<string> {
-  const hint = 'choose another folder with `sudo TMPDIR=FOLDER …`'
+  const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
   const free = await freeBytes(folder).catch((error: unknown) => {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',

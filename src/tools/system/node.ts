@@ -30,9 +30,14 @@ export async function nodeFor(arch: DebianArchitecture, work: string, signal: Ab
   const places = ['--pack-destination', folder, '--cache', join(folder, 'cache')]
   const options = ['--ignore-scripts', '--no-update-notifier', '--loglevel=error', ...places]
   const { ok, why } = await runProgram('npm', ['pack', ...options, `${name}@${version}`], { signal })
-  const hint = 'check that npm reaches its registry, also under sudo; npm_config_registry names a mirror'
+  const hint =
+    'check that npm can reach its registry, including under sudo. To use a mirror, set npm_config_registry'
   if (!ok)
-    throw new DiskError('MUSTER_E_DISK_BUILD', `npm cannot get Node for ${arch}: ${why.slice(0, 500)}`, hint)
+    throw new DiskError(
+      'MUSTER_E_DISK_BUILD',
+      `npm cannot download Node.js for ${arch}: ${why.slice(0, 500)}`,
+      hint,
+    )
   const archive = join(folder, `${name}-${version}.tgz`)
   const found = createHash('sha512')
     .update(await readFile(archive))

@@ -10,7 +10,10 @@ import { type PackageFile, packageFiles } from './package-files.ts'
 /** Files that are not copied, because the image has its own glibc, tools and Node.js binary. */
 const EXCLUDED = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
-/** @param program the running muster entry script @param prefix the directory that becomes /usr in the image */
+/**
+ * Copies the running muster installation into a new OS image.
+ * @param program the running muster entry script @param prefix the directory that becomes /usr in the image
+ */
 export async function placeMuster(program: string, prefix: string, signal: AbortSignal): Promise<void> {
   const installed = prefixOf(program)
   const files =
@@ -52,7 +55,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
     if (failed)
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
-        `the checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
+        `muster’s source checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
         'run `npm run bundle` in the checkout to see the full error',
       )
   }

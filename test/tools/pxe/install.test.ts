@@ -90,7 +90,7 @@ it('no machine gets the address that the servers will share, or one that an earl
 it.each([
   ['192.0.2.10', null],
   ['2001:db8::10', null],
-  ['192.0.2.1', expect.stringContaining('is this computer’s own (eth0)')],
+  ['192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
 ])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
   const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }

@@ -54,7 +54,7 @@ export interface RemovalDelays {
   readonly removalMs: number
   /** The delay before removing an etcd learner whose join was abandoned, in case its promotion is still under way. */
   readonly evictMs: number
-  /** How long to wait before removing a learner that never started. Null disables this, as k3s does it itself. */
+  /** The delay before removing an etcd learner that never started. It is null for k3s, which removes such learners. */
   readonly unstartedMs: number | null
 }
 

@@ -22,7 +22,7 @@ export interface EtcdObservation {
   /** Whether the local member responds but reports no leader. */
   readonly isLeaderless: boolean
   readonly isFull: boolean
-  /** The Raft commit index. It is null while there is a quorum, because it would change on every poll. */
+  /** The Raft commit index. It is reported only without a quorum, because otherwise it changes on every poll. */
   readonly logIndex: number | null
   readonly members: readonly ObservedMember[]
   readonly clusterId: string | null
@@ -46,7 +46,10 @@ export interface EtcdAddresses {
   readonly own: string
   readonly address: string
   readonly clientPort: number
-  /** The other etcd members, which supply the member list while the local member is a learner and cannot. */
+  /**
+   * The other etcd members. They are asked for the member list while the local member is a learner, because a learner
+   * does not serve that request.
+   */
   readonly others: readonly string[]
   nodeOf(member: EtcdMember): string
 }

@@ -1,6 +1,7 @@
 /**
- * Cleans up after a failover: removes Node taints, and resolves pods that were detached from their ReplicaSet. Every
- * server runs this, because the leader that began the failover may be gone, and its successor may have failover off.
+ * Cleans up after a failover: removes Node taints, and deletes or reattaches pods that were detached from their
+ * ReplicaSet. Every server runs the cleanup, because the leader that began the failover may be gone, and the next
+ * leader may have failover disabled.
  */
 import { errorText } from '../../../core/base/error-text.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -15,7 +16,7 @@ import { resolveReleasedPods } from './released-pods.ts'
  * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
  */
 const FAST_POLL_MS = 400
-/** After this many fast polls, the replacement pod is evidently slow to start, and polling slows down. */
+/** The maximum number of fast polls. If the replacement pod is still not ready after them, polling slows down. */
 const FAST_POLLS_MAX = 300
 const PENDING_POLL_MS = 3_000
 const IDLE_MS = 30_000

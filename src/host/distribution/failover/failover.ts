@@ -26,7 +26,7 @@ export interface Failover {
  * attempts often fail because etcd is electing a leader, which takes 5 to 10 s in k3s.
  */
 const RETRY_MS = 200
-/** After this many failures, an etcd election is no longer the likely cause: retries slow down, with a warning. */
+/** The maximum number of fast retries, which cover an etcd election. Later retries are slower and raise a warning. */
 const FAST_RETRIES_MAX = 20
 /** The failover repeats at this interval, to catch newly scheduled pods and writes by controllers with stale caches. */
 const REPEAT_MS = 5_000

@@ -86,8 +86,9 @@ async function failOverPods(
 const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
 
 /**
- * Marks a pod as not ready. A pod annotated `end-when-lost` is deleted first, because operators such as CloudNativePG
- * wait 30 s for an unready pod to respond. The pod stays Terminating until its kubelet stops it, so its data is safe.
+ * Marks a pod as not ready. A pod annotated `end-when-lost` is also deleted, because operators such as CloudNativePG
+ * would otherwise wait 30 s for the pod to respond. Its data is safe, because the deleted pod stays Terminating until
+ * the kubelet has stopped it.
  */
 async function retire(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata

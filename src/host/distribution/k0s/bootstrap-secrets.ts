@@ -14,7 +14,7 @@ const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
-  // Leave the Secrets alone until a token rotation reaches this server, which until then may have outdated tokens.
+  // Do not update the Secrets before a token rotation reaches this server, because its tokens may be outdated.
   if (!renews || secret === null || agentSecret === null) return
   const wanted = [
     bootstrapSecret('server', bootstrapToken('server', secret, made)),

@@ -21,7 +21,7 @@ export async function k0sWarnings(
   const { role, settings } = order
   const { machine, version } = context
   const wanted: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
-    [true, 'settings', 'does not know the settings that muster gives it, and does not start'],
+    [true, 'settings', 'does not support the settings that muster generates, and does not start'],
     [
       machine.isTunnel,
       'pods-on-mesh',

@@ -56,7 +56,7 @@ export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sCon
     ...(outsideAddress === null || replaceArgs || bypassesMesh(settings, machine)
       ? {}
       : { 'node-external-ip': [outsideAddress] }),
-    // flannel gives pods the MTU of this interface, less 50 bytes for VXLAN.
+    // flannel derives the pod MTU from its interface's MTU, minus 50 bytes for the VXLAN header.
     ...(machine.interface === null ||
     replaceArgs ||
     settings.flannel === 'none' ||

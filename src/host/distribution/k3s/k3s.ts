@@ -94,7 +94,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
-    // An interrupted restore needs no undoing here: its data still has the old epoch, so it is moved aside as obsolete.
+    // k3s needs no rollback here. The data of an interrupted restore is still marked with the previous datastore
+    // generation (epoch), so the reconciler moves that data aside as obsolete.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
@@ -119,7 +120,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
-      // Servers are not restarted automatically: several may have lost their pod network at once, risking the quorum.
+      // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
+      // restarting them together could break the etcd quorum.
       const needsManualRestart = podNetwork.isLost && order.role === 'server'
       return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },

@@ -18,7 +18,10 @@ const DEVICE = 'flannel.1'
  * of k3s, which takes seconds, and for flannel's retry interval of 30 s.
  */
 const TIMEOUT_MS = 45_000
-/** A longer timeout for a k3s that was running before the daemon started, because the machine may have just booted. */
+/**
+ * How long the pod network may be missing if k3s was already running when the daemon started. The timeout is longer
+ * than usual, because the machine may have just booted.
+ */
 const ADOPTED_TIMEOUT_MS = 120_000
 
 /** flannel's backend, such as `vxlan` or `host-gw`. It is null if another CNI plugin is in use. */

@@ -35,7 +35,7 @@ export interface LaunchContext extends StartContext {
 }
 
 export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'note' | 'end'> {
-  /** Repairs power cut damage on disk, installs the k3s or k0s binary, and returns the binary's path. */
+  /** Repairs files that a power cut has corrupted, installs the k3s or k0s binary, and returns the binary's path. */
   install(): Promise<string>
 }
 
@@ -62,7 +62,7 @@ export interface Distro {
   checkPorts(order: KubernetesOrder): Promise<void>
   /** Writes the configuration files. It is also called while k3s or k0s runs, to prepare the next start. */
   writeFiles(order: KubernetesOrder, context: StartContext): Promise<void>
-  /** Serialises the settings whose change requires a restart of k3s or k0s. */
+  /** Serialises the settings that require a restart of k3s or k0s when they change. */
   restartFingerprint(order: KubernetesOrder, context: StartContext): string
   launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
   reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>

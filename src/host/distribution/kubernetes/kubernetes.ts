@@ -109,7 +109,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** Whether the keys and certificates from the last start have been flushed to disk. */
   #isSynced = false
   #isRemoved = false
-  /** The error message of the first exit in the current crash loop of k3s or k0s. */
+  /** The error message with which k3s or k0s first exited in the current crash loop. */
   #firstExit: string | null = null
   /**
    * When the node was last seen ready, or -Infinity if it has not been ready since muster started k3s or k0s. The

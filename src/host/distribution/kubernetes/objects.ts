@@ -13,7 +13,7 @@ export function parseResponse<T>(schema: z.ZodType<T>, body: string): T {
   const value = jsonOrNull(body)
   const parsed = value === null ? null : schema.safeParse(value)
   if (parsed?.success) return parsed.data
-  const message = parsed === null ? 'the answer is not JSON' : z.prettifyError(parsed.error)
+  const message = parsed === null ? 'the API server’s response is not JSON' : z.prettifyError(parsed.error)
   throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', message, null)
 }
 
@@ -30,9 +30,9 @@ export interface ListOptions {
   readonly isRequired?: boolean
 }
 
-/** A page of this size has a few megabytes, so parsing it does not delay the daemon's heartbeats. */
+/** The number of objects per page. A page of a few megabytes is parsed without delaying the daemon's heartbeats. */
 const PAGE_ITEMS = 250
-/** Enough pages for 150,000 pods, the most that Kubernetes supports. */
+/** The maximum number of pages in a list. It allows for 150,000 pods, the most that Kubernetes supports. */
 const PAGES_MAX = 600
 
 /** Lists all objects of a collection, page by page. `path` must not have a query string. */
@@ -49,7 +49,7 @@ export async function listObjects<T>(
     })
     .refine(
       ({ metadata, items }) => metadata !== undefined || items !== undefined,
-      'the answer is not a list',
+      'the API server’s response is not a list',
     )
   const items: T[] = []
   const query = new URLSearchParams({ ...selectors, limit: String(PAGE_ITEMS) })

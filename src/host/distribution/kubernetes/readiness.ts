@@ -14,7 +14,10 @@ interface Observations {
   readonly hasNode: boolean
 }
 
-/** Whether this server is an etcd voter with quorum. During bootstrap its API must be ready, so others can join. */
+/**
+ * Whether this server is a voting etcd member and has a quorum. The server that bootstraps the cluster also needs a
+ * ready API server, because the other machines join through it.
+ */
 export function isHealthy(order: KubernetesOrder, observed: ClusterObservation): boolean {
   const { memberState, hasQuorum, clusterId, apiReady } = observed
   const isExpected = order.clusterId === null || order.clusterId === clusterId

@@ -26,9 +26,7 @@ import {
 import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
-  /**
-   * The distribution whose manifest directory is checked at startup, to disable manifests that an earlier daemon left.
-   */
+  /** The distribution to assume at startup, when muster disables the manifests that a previous daemon left behind. */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>

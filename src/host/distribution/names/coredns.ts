@@ -98,7 +98,7 @@ export async function updateCoreDns(
     await api.request('POST', PATH, { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { [KEY]: block } })
   }
   return taken
-    ? 'CoreDNS already has settings for the domain of the machines’ names, and muster leaves them alone'
+    ? 'CoreDNS already has a configuration for the machines’ DNS domain, so muster does not add the machine names'
     : null
 }
 

@@ -61,7 +61,10 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   /** Starts any necessary downloads in the background, and returns whether all files are available. */
   prepare(order: Order): boolean
   desired(order: Order): Promise<Desired>
-  /** Returns why a restart is needed, or null. If the restart would fail, it throws, and the process keeps running. */
+  /**
+   * Returns the reason why the process must restart, or null if no restart is needed. Throws if the process could not
+   * be started again, so that the caller leaves it running.
+   */
   whyRestart(order: Order, desired: Desired): Promise<string | null>
   /** Prepares a start and returns the command to run, or null if the reconcile pass must be repeated. */
   start(order: Order, desired: Desired): Promise<Launch | null>

@@ -54,7 +54,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
-  /** How often this daemon has restarted a failed bootstrap, and the earliest time for the next attempt. */
+  /** How many times this daemon has retried a failed bootstrap, and the earliest time for the next attempt. */
   #bootstrapRetries = { times: 0, notBefore: 0 }
 
   constructor(
@@ -184,8 +184,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // Treat a member with corrupt data as removed once the plan tells it to rejoin, because its etcd cannot start
-        // and learn of the removal. Nothing is lost, because the other members have all the data.
+        // If the plan tells a member with corrupt data to rejoin, assume that the etcd cluster has removed the member.
+        // The local etcd cannot start, so it cannot report the removal. No data is lost, because the other members have
+        // a copy.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -213,8 +214,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Count incomplete data as a broken bootstrap only if a previous daemon left it. Such data is moved aside and kept,
-    // so doing that after every crash would fill the disk.
+    // Restart the bootstrap only if a previous daemon left the incomplete data. Each new bootstrap keeps the old data,
+    // so starting over after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)

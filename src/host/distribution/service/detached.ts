@@ -123,7 +123,7 @@ export const leadsSession = (pid: number): boolean => processStat(pid)[3] === St
 export function processStat(pid: number, root = '/'): string[] {
   const text = readTextOrNull(join(root, `proc/${pid}/stat`))
   if (text === null) return []
-  // The second field, the name, may hold spaces and parentheses.
+  // Split after the last parenthesis, because the process name may itself contain spaces and parentheses.
   return text.slice(text.lastIndexOf(')') + 2).split(' ')
 }
 

@@ -36,7 +36,7 @@ export interface ExitReason {
   readonly cause: ExitCause
   /** The relevant log line, truncated to 300 characters. */
   readonly text: string
-  /** The log line of the first exit in a crash loop, if it differs. Later exits may only be its consequences. */
+  /** The error from the first exit in a crash loop, if it differs from the latest. It may show the root cause. */
   readonly first?: string
 }
 

@@ -87,7 +87,8 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   const run = runs.findLast((each) => end.test(each)) ?? journal
   const line = end.exec(run)?.[0] ?? ''
   const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
-  // systemd does not log an exit status of 0. The result `protocol` means an exit with 0 before readiness.
+  // systemd does not log an exit status of 0, so infer it from the result. The result `protocol` means that the process
+  // exited with 0 before it signalled readiness.
   const clean = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
   const how = code === undefined ? clean : code === 'exited' ? `code ${status}` : `signal SIG${name}`
   // Drop systemd's own lines, except for "Failed at step", which explains why the binary could not be executed.

@@ -20,7 +20,10 @@ const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
 /** How long before expiry the restart happens. Operators are warned earlier (expiry.ts), so they can pick a time. */
 const RENEW_BEFORE_MS = 45 * DAY_MS
-/** This close to expiry, a server restarts even if that interrupts the quorum, since expiry would stop all servers. */
+/**
+ * If its certificates expire within this period, a server restarts to renew them even if etcd briefly loses its quorum,
+ * because expired certificates would stop all servers.
+ */
 const URGENT_MS = 30 * DAY_MS
 
 const PROGRAMS = { k3s: K3S, k0s: K0S } as const

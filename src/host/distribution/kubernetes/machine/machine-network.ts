@@ -17,7 +17,10 @@ export interface MachineNetwork {
   readonly mtu: number | null
   /** The machine's IPv4 address on the LAN. It is null if there is none apart from the node's own address. */
   readonly lanAddress: string | null
-  /** The node's external IP: `lanAddress`, or null if that is a private address and the servers are at other sites. */
+  /**
+   * The node's external IP, which is normally its LAN address. It is null if the LAN address is private and all other
+   * servers are at other sites.
+   */
   readonly outsideAddress: string | null
   /** The network interface that has `lanAddress`, or else the one that has the node's address. */
   readonly lanInterface: string | null

@@ -46,7 +46,7 @@ export function localDrainer(
     if (latest === null)
       throw new KubernetesApiError(
         'MUSTER_E_KUBERNETES_UNREACHABLE',
-        'muster does not know yet what runs on this machine',
+        'muster has not yet determined whether this machine runs Kubernetes',
         null,
       )
     if (latest.kind !== 'k3s' && latest.kind !== 'k0s') return null
@@ -98,7 +98,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
               : await evictAll(api, node.name, refusals)
           })
           if (left === null) {
-            log('info', 'drain.nothing', { why: 'this machine has no Node' })
+            log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })
             return false
           }
           lastError = ''

@@ -74,8 +74,8 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // A missing --node-external-ip is meaningful only if k3s' annotation includes the flags from config.yaml. The
-  // presence of --node-ip proves that, because muster sets it in the same file.
+  // Check for --node-ip to confirm that k3s' annotation lists the flags from config.yaml, where muster sets both flags.
+  // Only then does a missing --node-external-ip prove that the external IP is no longer configured.
   return (
     EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
   )

@@ -62,7 +62,7 @@ export function kubernetesExitProblem(
     case 'interface-missing':
       return interfaceMissing(kind, text)
     case 'former-address':
-      // Do not report the first such exit, because muster corrects the Node's outdated IP in time for the next start.
+      // Report an outdated Node IP only after repeated exits, because muster normally corrects it for the next start.
       return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)

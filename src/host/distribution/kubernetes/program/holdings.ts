@@ -18,7 +18,10 @@ const holdingRequestSchema = z.object({
 export type HoldingRequest = z.infer<typeof holdingRequestSchema>
 
 const holdingSchema = z.object({
-  /** The k3s version that the responder has. For a requested version, only the requested architecture counts. */
+  /**
+   * The k3s version that the responding machine has. If the request specifies a version, the machine reports that
+   * version only if it has the binary for the requested architecture.
+   */
   has: z.string().max(128).nullable(),
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),

@@ -172,7 +172,7 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // No default version is recorded, so reuse the k3s version that last ran. That works even if all peers are off.
+    // No default version is recorded, so reuse the k3s version that last ran. This needs no other machine to be up.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const isBootstrapping = order.clusterId === null && order.role === 'server'

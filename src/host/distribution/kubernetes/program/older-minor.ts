@@ -26,8 +26,8 @@ export function unlessOlderMinor(
   if (!isStepBack(last.k3s, program.version)) return prepared
   const { problem } = failure(
     `${kind}.wrong-version`,
-    `the settings name no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which ran here`,
-    `an older minor version may not read what the newer one wrote. Give all machines ${last.k3s} or later: \`muster ${kind} upgrade ./${kind}\``,
+    `the settings specify no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which this machine ran before`,
+    `an older minor version may be unable to read the newer version’s data. Install ${last.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
   )
   return { program: null, problem }
 }
@@ -53,8 +53,8 @@ export class FallbackGuard {
   }
 
   /**
-   * Decides whether the k3s or k0s binary of the OS image (`own`) may run, and returns null if so. Otherwise returns
-   * the binary that ran before (`ran`), or a problem if that binary is unavailable.
+   * Returns the replacement for the OS image's k3s or k0s binary (`own`), or null if that binary may run. The
+   * replacement is the binary that ran before (`ran`). If it is unavailable, the result contains a problem.
    */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own
@@ -68,8 +68,8 @@ export class FallbackGuard {
     if (ran?.program != null) return ran
     const { problem } = failure(
       `${kind}.wrong-version`,
-      `this machine fell back to a system with ${kind} ${program.version}, an older minor version than ${last.k3s}, which ran here. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
-      `an older minor version may not read what the newer one wrote. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" there`,
+      `this machine fell back to an OS image with ${kind} ${program.version}, an older minor version than ${last.k3s}, which it ran before. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
+      `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" in the boot menu`,
     )
     return { program: null, problem }
   }

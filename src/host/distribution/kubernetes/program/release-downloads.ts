@@ -10,8 +10,8 @@ import { ownArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
 /**
- * A download is cancelled if no caller has asked for it for this long. Callers normally ask much more often, but can be
- * delayed by requests to unreachable servers.
+ * The idle timeout after which a download that no caller polls is cancelled. The timeout is generous, because requests
+ * to unreachable servers can delay a caller.
  */
 const LEASE_MS = 60_000
 /** The delay before retrying a failed download of a k3s release's checksum file. */
@@ -104,7 +104,7 @@ export class ReleaseDownloads {
       signal,
       progress: ({ problem }) => {
         download.fault = problem
-        // Cancel a failing download for another architecture, because only two downloads can run at the same time.
+        // Cancel a failing download for another architecture, so that it does not occupy one of the two download slots.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })

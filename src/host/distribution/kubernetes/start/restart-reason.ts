@@ -8,8 +8,8 @@ import type { LastStart } from './last-start.ts'
 export interface DesiredStart extends StartContext {
   readonly started: Omit<LastStart, 'k3s' | 'artefacts' | 'before'>
   /**
-   * The hashes that the desired settings would have with and without a pinned k3s or k0s version. They also count as
-   * unchanged settings, so that pinning or unpinning the running version causes no restart.
+   * Other hashes that count as unchanged settings: those of the same settings with and without a pinned version. They
+   * prevent a restart when the user pins or unpins the k3s or k0s version that is already running.
    */
   readonly alike: readonly string[]
 }

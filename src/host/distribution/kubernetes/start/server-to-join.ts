@@ -35,7 +35,8 @@ export class ServerToJoin {
       if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
       return
     }
-    // Delay the first start until the server to join responds, or k3s or k0s would crash and increase its backoff.
+    // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
+    // would slow down the join.
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
