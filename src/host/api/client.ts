@@ -251,7 +251,7 @@ function unreachable(socketPath: string, error: NodeJS.ErrnoException): Error {
   }
   return new NoDaemonError(
     `no daemon answers at ${socketPath}${error.code === undefined ? '' : ` (${error.code})`}`,
-    'start it with `systemctl start muster`, or in the foreground with `muster up`; or name its socket with --socket; `muster doctor` shows why the daemon cannot start',
+    'start it with `systemctl start muster`, or in the foreground with `muster up`. If that fails, run `muster doctor`. If the daemon uses a different socket, pass --socket',
     { cause: error },
   )
 }

@@ -42,7 +42,7 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
 export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
   withRefusal(bytes.then((bytes) => ({ bytes })))
 
-/** Asks a member whether it serves the file with a given checksum. The response has one item if so. */
+/** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */
 export const FILE_CALL = peerCall({
   about: 'file',
   request: z.object({ sha256: artefactSchema.shape.sha256 }),

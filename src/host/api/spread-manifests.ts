@@ -65,6 +65,6 @@ export async function spreadManifest(
   return {
     ok: false,
     message: `too few servers could store the manifest ${name}: ${errors.join('; ')}`,
-    hint: 'nothing was changed; see `muster status` for the servers, then repeat the command',
+    hint: 'nothing was changed; check with `muster status` that the servers are reachable, then repeat the command',
   }
 }

@@ -17,7 +17,7 @@ const SELINUX: PolicyDenial = { module: 'SELinux', logCommand: 'ausearch -m avc 
 /** The programs that muster runs and that have a profile in AppArmor 5.0. */
 const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
 
-/** @param error the program's standard error, or the reason why it did not start */
+/** Returns the security module that probably caused `error` (the program's stderr or spawn error), or null. */
 export function likelyDenial(program: string, error: string, read = readOrNull): PolicyDenial | null {
   const isAccessDenied = /Permission denied|EACCES/.test(error)
   if (!isAccessDenied && !error.includes('Operation not permitted')) return null

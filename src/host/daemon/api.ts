@@ -78,7 +78,8 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
       return architectureMismatch(command, self) ?? (await sendThroughFeatures(features, driver, given, by))
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
-      (await refusalToLeave(features, departure, allowUnchecked)) ?? yes('no feature objects'),
+      (await refusalToLeave(features, departure, allowUnchecked)) ??
+      yes('the safety checks allow this machine to leave the cluster'),
     image: async (wanted, signal) => withRefusal((await parts.slots).offer(wanted, signal)),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)

@@ -47,7 +47,7 @@ export interface Content {
   adoptPart(part: PartialFile): Promise<void>
   /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
   adoptText(name: string, text: string): Promise<Artefact>
-  /** Downloads a Kubernetes manifest from another server before the plan refers to it. */
+  /** Downloads a Kubernetes manifest from another server, before the manifest is added to the cluster's plan. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void
@@ -67,9 +67,8 @@ export interface Content {
   /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Sets the files that one component (`owner`) needs. Once all {@link ARTEFACT_OWNERS} have called this, the files
-   * that none of them needs are deleted, except running downloads and files that this daemon added with an `adopt…`
-   * method.
+   * Declares which files the component `owner` needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are
+   * deleted. Running downloads and files that this daemon added with an `adopt…` method are always kept.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]

@@ -221,7 +221,7 @@ export class DownloadPeers {
 
   #request(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
     const network = this.#ports.network()
-    if (network === null) return Promise.reject(new Error('there is no network yet'))
+    if (network === null) return Promise.reject(new Error('the peer network has not started yet'))
     const to = { peer: id, protocol: FILE_PROTOCOL, timeoutMs: from === null ? ANSWER_MS : BEGIN_MS }
     const { pace, known } = this.#ports
     const spend = (bytes: number): Promise<void> => {

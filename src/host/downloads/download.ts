@@ -24,7 +24,7 @@ import type { PartialFile } from './partial-file.ts'
 import type { FileStatus } from './serve-files.ts'
 
 const TICK_MS = 250
-/** The intervals for polling peers while the download has no source, and while it has one. */
+/** The interval for polling peers while searching for a download source, and (below) during a transfer. */
 const SEEK_MS = 500
 const POLL_MS = 2_000
 const DISK_RETRY_MS = 5_000
@@ -78,7 +78,7 @@ export class Download {
     this.#ports = ports
     this.#size = artefact.size
     this.#peers = new DownloadPeers(artefact, ports, signal, () => this.look())
-    // Ignore reports of a wrong file at the origin as long as some peer has a verified copy.
+    // If a peer has a verified copy of the file, ignore reports that the origin URL serves the wrong content.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
   }
@@ -240,14 +240,15 @@ export class Download {
     const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
     if (gives) return pieces
-    // The peer declined because it is serving another machine. Wait briefly, as that machine will soon be a source too.
+    // The peer is busy sending the file to another machine. Wait briefly, because that machine will soon be able to
+    // share the file too.
     await sleep(TICK_MS, undefined, { signal })
     return null
   }
 
   #fromOrigin(from: number, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const { name, url } = this.artefact
-    if (url === null) throw new RangeError('it has no origin')
+    if (url === null) throw new RangeError('the file has no download URL')
     this.#ports.count('content.origin.asked')
     this.#ports.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset: from })
     const onSize = (size: number | null): void => {
@@ -267,7 +268,7 @@ export class Download {
     for await (const piece of pieces) {
       signal.throwIfAborted()
       if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX))
-        throw new ProtocolViolation('it sends more than the file has')
+        throw new ProtocolViolation('the source sent more data than the file’s size')
       try {
         if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
@@ -298,7 +299,7 @@ export class Download {
   #countReceived(from: keyof Progress['from'], bytes: number): void {
     this.#from[from] += bytes
     this.#progressAt = clock()
-    // Progress clears the reported problem, except for a checksum mismatch, which may still recur.
+    // Clear the reported problem when data arrives. Keep a checksum error, because this copy may be corrupt too.
     if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
   }
 
@@ -309,7 +310,8 @@ export class Download {
     const { source, trial } = transfer
     if (clock() - trial.since < MEASURE_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
-    // Count network bytes too: on a slow link, a batch of blocks may not reach the file within one interval.
+    // Also count bytes that were received but not yet written, because a slow link may deliver less than one batch of
+    // blocks per measurement interval.
     const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
     if (got < Math.min(STALLED_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
@@ -368,8 +370,8 @@ export class Download {
   }
 
   /**
-   * Blames the sources of a file with a wrong checksum: backs off from the origin URL, or bans the peers. No source is
-   * blamed for data that an earlier download left on disk.
+   * Handles a checksum mismatch by banning the peers that sent the data, or by backing off from the origin URL. No
+   * source is penalised for data that an earlier download left on disk.
    */
   async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
@@ -378,8 +380,8 @@ export class Download {
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
-    // Any of these peers may have sent the bad data. Ban each for a random time, so that the next attempt uses only
-    // some.
+    // It is unknown which of these peers sent the corrupt data. Ban each peer for a random time, so that the bans
+    // expire separately and the next attempt uses fewer peers.
     const share = (): number => (peers.length === 1 ? 1 : Math.random())
     for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
   }

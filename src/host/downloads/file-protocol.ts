@@ -27,7 +27,7 @@ export const questionSchema = z.object({
   file: z.string().min(1).max(128),
   /** The byte offset at which to start sending. Null requests only the status of the file. */
   from: bytes.nullable(),
-  /** The sender declines if it already sends this file to more than this number of other peers. */
+  /** The sender declines the request if it is already sending the file to more than `others` peers. */
   others: z.number().int().min(0).max(64),
   /** Requests a delta transfer: only the blocks that are missing from the requester's older images. */
   inBlocks: z.boolean().optional(),
@@ -45,7 +45,7 @@ export const answerSchema = z.object({
   follows: z.boolean(),
   /** Whether a recent download from the origin URL failed or returned the wrong file. */
   failed: z.boolean(),
-  /** The SHA-256 of a wrong file that the responding machine itself downloaded from the origin URL. */
+  /** The actual SHA-256 of the responding machine's download from the origin URL, if it failed verification. */
   wrong: sum.nullable(),
   /** The number of peers that are receiving this file and started before the requester. */
   followers: z.number().int().min(0),

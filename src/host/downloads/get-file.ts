@@ -14,7 +14,7 @@ const WINDOW_MIN = 64 * 1024
 const WINDOW_MAX = 1024 * 1024
 /** The target queueing delay that a transfer may cause for other traffic on the link, such as heartbeats. */
 const QUEUE_MS = 500
-/** The round-trip time of a satellite link. Any time above this is treated as queueing caused by other traffic. */
+/** The cap on the measured round-trip time. Even satellite links stay below it, so any excess is queueing delay. */
 const ROUND_TRIP_MAX_MS = 700
 export interface FileResponse extends FileInfo {
   /** The file data from the requested offset. The generator throws if the transfer is interrupted. */
@@ -83,9 +83,7 @@ export class FlowWindow {
   #size = WINDOW_BEGIN
   #allowed = WINDOW_BEGIN
   #got = 0
-  /**
-   * The flow control credit that was granted but whose first byte has not arrived. The wait measures the throughput.
-   */
+  /** The last window update whose data has not started to arrive. It is timed to estimate the throughput. */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {

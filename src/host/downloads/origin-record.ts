@@ -1,6 +1,6 @@
 /**
- * Tracks the failures of an origin URL and computes the retry backoff. A peer's report that the URL serves a wrong file
- * also counts as a failure. Each peer counts only once, so that this machine eventually tries the URL itself.
+ * Tracks failed downloads from a file's origin URL and computes the retry backoff. A checksum mismatch that a peer
+ * reports also counts as a failure, but only once per peer, so that peers cannot postpone the retry forever.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Millis, millis, type NodeId } from '../../core/base/ids.ts'
@@ -13,7 +13,7 @@ const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
 const RETRY_AFTER_MAX_MS = 60 * 60_000
-/** How long to wait for a peer that forwarded a wrong file to report that the file came from the origin. */
+/** How long a peer that forwarded a corrupt file has to report that the origin URL served that content. */
 const REPORT_WAIT_MS = 5_000
 const POLL_MS = 100
 
@@ -29,7 +29,7 @@ export class OriginRecord {
   #failures = 0
   #until: Millis = millis(0)
   #wrong: string | null = null
-  /** The peers whose report of a wrong file has been counted since this machine last tried the origin URL. */
+  /** The peers whose checksum mismatch has already extended the backoff since this machine last tried the URL. */
   readonly #counted = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
@@ -54,7 +54,7 @@ export class OriginRecord {
     this.#wrong = wrong
     this.#counted.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
-    // After a wrong file, back off twice as long, so that a different machine checks the origin next.
+    // After a checksum mismatch, double the backoff so that a different machine tries the origin URL next.
     this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
   }
 
@@ -73,8 +73,8 @@ export class OriginRecord {
   }
 
   /**
-   * Returns whether a peer reports that the origin URL served the wrong checksum `found`. If so, the peers that
-   * forwarded the file are not to blame.
+   * Returns whether a peer reports that the origin URL served a file with the unexpected checksum `found`. In that
+   * case, the peers that forwarded the file did not corrupt it.
    */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
     for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {

@@ -114,7 +114,7 @@ export const originContentError = (name: string, url: string, fault: Error): Con
   new ContentError(
     'MUSTER_E_CONTENT_ORIGIN',
     `cannot get ${name} from ${redactedUrl(url)}: ${fault.message}`,
-    'check the URL, the network and the proxy, or, without internet access, transfer the file with `muster bundle`; muster keeps trying',
+    'check the URL, the network and the proxy; muster keeps trying. On a site without internet access, transfer the file with `muster bundle`',
     { cause: fault },
   )
 

@@ -69,7 +69,7 @@ export class PartialFile implements ServedFile {
   async append(piece: Uint8Array): Promise<void> {
     const end = this.#bytes + piece.length
     const isDue = Math.floor(end / UNSYNCED_BYTES) > Math.floor(this.#bytes / UNSYNCED_BYTES)
-    // Wait for the previous sync, because `cut` assumes that only the last two sync intervals can be lost.
+    // Wait for the previous fsync, because recovery after a power cut (`cut`) discards only two batches of writes.
     if (isDue) await this.#syncing
     for (let done = 0; done < piece.length; ) {
       const left = piece.length - done

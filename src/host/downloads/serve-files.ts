@@ -135,8 +135,8 @@ async function sendFile(
   const until = async <T>(condition: () => T | false | null): Promise<T> => {
     for (;;) {
       if (failure !== null) throw failure
-      if (given.isGone) throw new Error('the file is gone')
-      if (!giving.mayHave(peer)) throw new Error('no longer a member')
+      if (given.isGone) throw new Error('the file is no longer available')
+      if (!giving.mayHave(peer)) throw new Error('the peer is no longer a member')
       const found = condition()
       if (found !== false && found !== null) return found
       await new Promise<void>((resolve) => {
@@ -185,6 +185,7 @@ async function sendFile(
 
 async function readAt(file: FileHandle | null, at: number, length: number): Promise<Uint8Array> {
   const read = await file?.read(Buffer.allocUnsafe(length), 0, length, at)
-  if (read === undefined || read.bytesRead === 0) throw new Error('the file is shorter than it was')
+  if (read === undefined || read.bytesRead === 0)
+    throw new Error('the file was truncated during the transfer')
   return read.buffer.subarray(0, read.bytesRead)
 }

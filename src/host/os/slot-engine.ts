@@ -135,7 +135,7 @@ export interface SlotEngine {
    * work while the state directory's disk is full, because the bad image may have filled it.
    */
   rollback(attempt: number, reason: string): Promise<void>
-  /** Makes the running image boot next again, for tools whose staging (even if interrupted) changes the next boot. */
+  /** Cancels staging by selecting the running image for the next boot. Needed if staging changes the boot order. */
   unstage?: (() => Promise<void>) | undefined
   /** Reboots the machine. Defined only on systems where the service manager cannot do so. */
   reboot?: (() => Promise<void>) | undefined

@@ -1,6 +1,7 @@
 /**
- * Tracks which format level is supported by the muster release in each inactive OS slot. Because most slots cannot be
- * inspected, muster records its own level for each image that it runs on. Other images count as the lowest level.
+ * Tracks which data format level the muster release in each inactive OS slot supports. Most slots cannot be inspected,
+ * so muster records its level whenever it runs in an image. An image without a record is assumed to support only the
+ * lowest level.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'

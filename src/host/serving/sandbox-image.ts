@@ -1,8 +1,8 @@
-/** The sandbox (pause) image, which the test pod of the serving checks runs. */
+/** Validates the sandbox (pause) image that an agent requests for its test pod. */
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { flagValues } from '../distribution/k3s/user-flags.ts'
 
-/** The defaults of k3s and k0s. A server without a kubelet has no sandbox image of its own. */
+/** The default pause images of k3s and k0s. A server without a kubelet cannot look them up in its containerd. */
 const DEFAULT_IMAGES = ['rancher/mirrored-pause', 'quay.io/k0sproject/pause', 'registry.k8s.io/pause']
 
 const repositoryOf = (image: string): string =>

@@ -110,9 +110,7 @@ export interface CoreDriver {
   receive(from: NodeId, bytes: Uint8Array): void
   status(): StatusDocument
   history(): HistoryEntry[]
-  /**
-   * Returns the cluster settings as operators wrote them. During a rollout, `before` has the old k3s or k0s settings.
-   */
+  /** Returns the cluster settings. During a rollout, `before` holds the previous k3s or k0s settings. */
   settings(): {
     readonly index: number
     readonly settings: ClusterSettings
@@ -203,7 +201,7 @@ function noteWallClock(state: NodeState): void {
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-/** Builds the status document. Caught exceptions are added last, because building the document may itself throw one. */
+/** Builds the status document, and appends a problem for each internal error, including errors in this call. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })

@@ -21,7 +21,7 @@ export async function saveUntilDone(
     try {
       return await save()
     } catch (error) {
-      const hint = error instanceof HintedError ? error.hint : 'look at `dmesg` for errors of the disk'
+      const hint = error instanceof HintedError ? error.hint : 'check `dmesg` for disk errors'
       onError({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
       await sleep(SAVE_RETRY_MS)
     }

@@ -145,7 +145,7 @@ async function begin<T>(directory: string, path: string): Promise<LoadedState<T>
 
 const DAMAGED = 'damaged-'
 const LOST_HINT =
-  'without its state, a node must not vote again: `muster reset` makes it a new node; do not put an older copy back'
+  'run `muster reset` to start again as a new node. Do not restore an older copy of the state, because the node could then vote twice in one election'
 
 async function setAside<T>(path: string, what: string): Promise<LoadedState<T>> {
   const keptAs = `${path}.${DAMAGED}${new Date().toISOString().replaceAll(':', '-')}`

@@ -39,7 +39,7 @@ it('k3OS is believed only for its link: an upgrade that could not write ends wel
     const engine = await machine.engine()
     await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_ADAPTER',
-      message: expect.stringMatching(/v1 would boot next, not v2/),
+      message: expect.stringMatching(/next boot is set to v1 instead of v2/),
     })
     expect((await engine.status()).staged).toBeNull()
   } finally {

@@ -56,7 +56,7 @@ const SAME_MEMBER_ATTEMPTS = 20
 
 interface BoundMember {
   readonly id: NodeId
-  /** The address at which the member was reached. If it is a load balancer or DNS name, it may also lead to others. */
+  /** The address used to reach the member. A load balancer or DNS name may also route to other members. */
   readonly address: string
 }
 
@@ -112,7 +112,8 @@ function ask(
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
-      const hint = 'try again; if it was a command, check `muster history` first'
+      const hint =
+        'try again; before you repeat a change, check in `muster history` whether it was already applied'
       reject(new NoDaemonError(`${whom} closed the connection`, hint, { cause: error }))
     })
     request.end(body)
@@ -223,8 +224,8 @@ function connectTls(
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
-      // Do not report an unknown TLS key at the cluster's virtual IP as an attack, because many sites use the same
-      // private address and another site's cluster may be responding.
+      // Reject a TLS key that belongs to no member. At the cluster's virtual IP, do not warn of an attack, because
+      // another site's cluster may simply use the same private IP.
       if (!isMember(id))
         return fail(
           `identifies itself as ${id}, which is not a known member`,
@@ -300,7 +301,7 @@ function unreachableError(
   }
   return new NoDaemonError(
     texts.length === 0 ? `${name} has no address` : `no member of ${name} answers: ${texts.join('; ')}`,
-    'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration; `muster context add` changes the addresses',
+    'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration. If the addresses have changed, run `muster context add` again',
   )
 }
 

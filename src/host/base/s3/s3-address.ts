@@ -19,8 +19,8 @@ const AWS =
 const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
 
 /**
- * Returns all interpretations of an S3 URL, most likely first. Outside AWS, `https://a.example/b/c` usually means
- * bucket b. Some providers serve that bucket only at b.a.example, and for others the bucket is a.
+ * Returns the buckets that an S3 URL may refer to, most likely first. Outside AWS, `https://a.example/b/c` can mean
+ * bucket `b` in path style, bucket `b` in virtual-hosted style (b.a.example), or bucket `a`.
  */
 export function possibleBuckets(address: string): BucketAddress[] {
   const { protocol, hostname, port, pathname } = new URL(address)

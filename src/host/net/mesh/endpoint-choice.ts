@@ -10,7 +10,7 @@ import type { WireguardPeer } from './wg.ts'
 export interface EndpointSearch {
   readonly candidates: readonly string[]
   readonly tried: string | null
-  /** When the peer's current WireGuard endpoint was set, or -Infinity while the peer is reachable at it. */
+  /** When muster started trying the peer's current endpoint. It is -Infinity while that endpoint works. */
   readonly triedAt: number
   /** The current endpoint, if the peer has stopped advertising it and no packet has arrived since. */
   readonly withdrawn: WithdrawnEndpoint | null
@@ -19,8 +19,8 @@ export interface EndpointSearch {
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
-   * WireGuard's received-bytes counter at the time the TCP tunnel broke, or null once more data has arrived. While this
-   * is set, the last handshake does not prove a direct path, because it may have used the tunnel.
+   * WireGuard's received-bytes counter when the TCP tunnel to the peer broke, or null once more data has arrived. Until
+   * then the peer counts as unreachable, because its last handshake may have used the broken tunnel.
    */
   readonly cutBytes: number | null
   /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
@@ -149,7 +149,8 @@ function withdrawnOf(
 ): WithdrawnEndpoint | null {
   if (used === null || candidates.includes(used)) return null
   if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
-  // Keep an unadvertised endpoint if packets still arrive: a peer behind a symmetric NAT cannot advertise one.
+  // Keep using an endpoint that the peer no longer advertises if packets still arrive, because a peer behind a
+  // symmetric NAT does not know its public endpoint.
   const known = before?.withdrawn ?? null
   return known?.endpoint === used && known.bytes === bytes ? known : null
 }

@@ -39,7 +39,7 @@ export class KernelRoutes {
   #nextAt = Number.NEGATIVE_INFINITY
   /** The number of consecutive repairs after which a route was still missing. */
   #failedRepairs = 0
-  /** Whether the kernel has policy routing (null until known). Without it, all routes would land in table main. */
+  /** Whether the kernel supports multiple routing tables (policy routing), or null until that has been checked. */
   #hasTables: boolean | null = null
 
   constructor(ports: KernelRoutesOptions) {
@@ -81,8 +81,8 @@ export class KernelRoutes {
     // Older versions of `ip rule` do not support the `protocol` argument.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
     const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
-    // Log only if the policy rule is new. If it already existed, it cannot fix the conflict, which is then in the main
-    // routing table and is reported by `muster status`.
+    // Log the route conflict only when the policy rule is first added. A conflict that remains despite the rule is in
+    // the main routing table, and `muster status` reports it.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }

@@ -16,8 +16,8 @@ export const HANDSHAKE_FRESH_MS = 210_000
  */
 export const CANDIDATE_MS = 4_500
 /**
- * How long each endpoint is tried if nothing was ever received from the peer. The time is short, because a peer at
- * another site lists its unreachable private addresses first. It is still far longer than a handshake takes.
+ * How long each endpoint is tried if nothing was ever received from the peer. The time is short, so that muster quickly
+ * gets past the unreachable LAN addresses of a peer at another site.
  */
 export const CANDIDATE_UNHEARD_MS = 1_000
 
@@ -57,7 +57,7 @@ export const MTU_MIN = 1_280
 export const QUEUE_BYTES_MAX = 256 * 1024
 /** The maximum size of one write to a tunnel. It fits in the 64 KiB frames of Noise and yamux. */
 export const PIECE_BYTES = 60 * 1024
-/** How long a TCP tunnel collects datagrams for one write, because a write's overhead can equal ten datagrams' cost. */
+/** How long a TCP tunnel batches datagrams before writing them, because each write has a high fixed CPU cost. */
 export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually caps it at net.core.rmem_max. */
 export const RECEIVED_BYTES = 1024 * 1024
@@ -110,8 +110,8 @@ export const PUNCH_MIN_MS = 1_000
 export const PUNCH_MAX_MS = 600_000
 
 /**
- * How often WireGuard is polled while sent data gets no reply. Detecting a failed path requires outgoing traffic, so it
- * must happen before TCP's retransmissions become rare.
+ * How often WireGuard's byte counters are polled while sent data gets no reply. The interval is short, because a dead
+ * path is visible only while applications keep sending, and TCP soon backs off.
  */
 export const POLL_BUSY_MS = 1_000
 /**

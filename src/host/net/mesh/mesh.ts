@@ -197,8 +197,8 @@ class MeshReconciler implements Mesh {
     return new Map(
       settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
-        // Skip a peer before its first handshake and during hole punching, because its endpoint is then only an address
-        // that muster is trying, not the source of received packets.
+        // Skip a peer before its first handshake and during hole punching. At those times, WireGuard shows an endpoint
+        // that muster is still trying, which may not be the peer's real address.
         return peer?.endpoint == null || peer.handshakeS === null || isPunching
           ? []
           : [[id, peer.endpoint] as const]

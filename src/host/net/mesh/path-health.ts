@@ -43,7 +43,7 @@ export function nextPathHealth(
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // Count at most one short poll interval as waiting time, because the data may have been sent just before this poll.
+  // The data may have been sent just before this poll, so add at most POLL_BUSY_MS to the time without a reply.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
   // Reset the hole punching backoff after an address change, or once the direct path works again.

@@ -190,7 +190,8 @@ export class PeerPath {
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
-    // If WireGuard is direct but libp2p is relayed, libp2p's round-trip time does not apply, so measure over the mesh.
+    // For a direct WireGuard path, report libp2p's round-trip time only if the libp2p connection is direct too.
+    // Otherwise, measure the round-trip time through WireGuard.
     if (kind === 'direct')
       return {
         id,
@@ -249,7 +250,8 @@ export class PeerPath {
     } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
       if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcp).begin()
-      // Only the peer may start hole punching. Ask it to, because it does not notice when its public address changes.
+      // The peer has the smaller ID, so only the peer may start hole punching. Send it a request, because the peer
+      // cannot detect by itself that its public address has changed.
       else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
     } else if (health.path === 'direct' && tcp?.isIdle(now) === true) this.endTunnel()
   }
@@ -282,8 +284,7 @@ export class PeerPath {
         else if (tunnel.isLeading) this.#ensurePunching(tcp).begin()
       },
       onChange: () => {
-        // Keep the HolePunching object, which holds the rate limit, so a flapping tunnel cannot cause constant
-        // attempts.
+        // Stop hole punching but keep its state, so that a flapping tunnel cannot reset the rate limit on attempts.
         if (this.#tcpTunnel?.isOpen !== true) this.#punching?.stop()
         onNews()
       },
@@ -340,8 +341,8 @@ export class PeerPath {
 }
 
 /**
- * Names the likely cause of failed hole punching. If UDP to the relay works, the machines' routers are the cause. If
- * not, UDP is blocked: possibly at the relay if that is a rendezvous server, and otherwise at one of the machines.
+ * Returns the likely reason why hole punching failed. If the relay is reachable by UDP, the machines' NAT routers are
+ * the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or at one of the machines.
  */
 const blockedBy = (via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] =>
   isOpen ? 'routers' : via === RENDEZVOUS ? 'rendezvous' : 'blocked'

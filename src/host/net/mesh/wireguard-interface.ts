@@ -89,7 +89,7 @@ export async function removeInterface(name: string): Promise<void> {
   if (pid !== null) await endUserspace(name, pid)
 }
 
-/** Removes the mesh interface. A missing `ip` program is not an error, because muster cannot have created one then. */
+/** Removes the mesh interface. If `ip` is not installed, muster never created the interface, so this does nothing. */
 export async function removeInterfaceIfThere(name: string): Promise<void> {
   await removeInterface(name).catch((error: unknown) => {
     if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error

@@ -16,9 +16,7 @@ const CHECK_MS = 10_000
 const FULL_CHECK_MS = 60_000
 /** The grace period before an unreachable address is reported, because that machine may still be booting. */
 const UNREACHABLE_GRACE_MS = 30_000
-/**
- * The grace period before a token mismatch is reported, because a peer that restarts mid-handshake fails the same way.
- */
+/** The delay before reporting a token mismatch, because a peer that restarts mid-handshake causes the same error. */
 const REFUSED_GRACE_MS = 10_000
 const NAMED_MAX = 8
 
@@ -140,7 +138,7 @@ export function peerProblems(
       severity: isWhole ? 'info' : 'warning',
       message: `cannot reach ${listed(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
       hint: isWhole
-        ? 'if the address is this site’s own public address, it may work only from outside; if it is another machine, check that muster runs there'
+        ? 'this is harmless for this site’s own public address, which may work only from outside. If the address belongs to another machine, check that muster runs there'
         : 'check that muster runs there, that the port is open, and that the address under muster.discovery.peers is correct',
     })
   }

@@ -75,8 +75,8 @@ const isDirect = (address: Multiaddr): boolean => {
 }
 
 /**
- * Whether an address may be exchanged through the DHT. A private address may only if the DHT servers are known to see
- * this machine at a private IP, which means that the DHT is internal.
+ * Whether an address may be exchanged through the DHT. Private addresses are allowed only in an internal DHT, which is
+ * recognised by its servers seeing this machine at a private IP (`seen`).
  */
 const mayPass = (ip: string | null, seen: string | null): boolean =>
   (seen !== null && !isPublic(seen)) || (ip !== null && isPublic(ip))

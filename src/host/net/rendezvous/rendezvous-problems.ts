@@ -30,13 +30,13 @@ export function rendezvousProblems(
     const message = `${reached}, and know ${found.length} other machine${found.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
     const hint = statuses.some(({ relays }) => relays)
       ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
-      : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
+      : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
   // Do not mention unreachable DHT entries, because they may be stale entries of machines that are already connected.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
-    'start the other machines with the same token and the same rendezvous servers; no clock may be off by more than a day'
+    'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
 }
 

@@ -125,7 +125,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     schedule.sees(cluster.leader !== null, now)
     schedule.stands(
       {
-        // Also republish after a clock jump, because DHT keys depend on the date and peers search only within one day.
+        // Republish this machine's addresses if they changed, or if the clock jumped by more than a day. The DHT key
+        // depends on the date, so peers would no longer find the old record.
         hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
         callers: network.inboundPeers(),
         isSilent: (member) => unreachable.has(member),
@@ -158,7 +159,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   return {
     problems: () => {
-      // Stop reporting unreachable machines once another peer has connected, because it may be one of those machines.
+      // Stop warning that discovered machines are unreachable once a new peer has connected or the cluster is found.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)

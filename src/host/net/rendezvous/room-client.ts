@@ -43,7 +43,7 @@ import { groupByRendezvous } from './rendezvous-addresses.ts'
  * machines have servers in common.
  */
 const RENDEZVOUS_MAX = 3
-/** For how many old network tokens, besides the newest and the configured token, rendezvous sessions stay open. */
+/** How many old network tokens keep their rendezvous sessions after a rotation. The configured token is not counted. */
 const OLD_ROOMS_MAX = 1
 /** How many of the machines listed by a rendezvous server are dialled. They supply the addresses of the others. */
 const DIALS_MAX = 8

@@ -31,9 +31,7 @@ export class VisitSchedule {
   #isPublished = false
   #isReached = true
   readonly #callers = new Set<string>()
-  /**
-   * Since when a peer that used to dial this machine has been unreachable, a sign that our public IP may have changed.
-   */
+  /** When a peer that used to dial this machine became unreachable. This may mean that our public IP has changed. */
   #missedSince: number | null = null
   readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
   #mustRepublish = false

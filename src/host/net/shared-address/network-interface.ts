@@ -228,9 +228,9 @@ async function sendGratuitousArp(address: string, device: string): Promise<boole
 }
 
 /**
- * Makes the kernel broadcast an ARP request from the virtual IP, by sending a packet to a neighbour that is not in the
- * ARP cache. This machine must send no other traffic to that neighbour. Otherwise the ARP request would come from the
- * primary address, and clients would keep sending to the previous server for up to half a minute.
+ * Announces the virtual IP without arping. Sending a packet from the virtual IP to an address that is not in the ARP
+ * cache makes the kernel broadcast an ARP request, which updates the clients' ARP caches. The destination must be
+ * unused, because other traffic to it would make the kernel send that request from the primary address instead.
  */
 async function triggerArpRequest(address: string, device: string): Promise<void> {
   const known = (await queryIp(neighboursSchema, '-4', 'neighbour', 'show', 'dev', device)) ?? []

@@ -147,7 +147,8 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // Acknowledge only requests to release the virtual IP, so that a lease renewal does not trigger a status report.
+      // Update `done` (the number of the last completed request) only when releasing the virtual IP. Otherwise, every
+      // lease renewal would change this status and trigger a new report.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),

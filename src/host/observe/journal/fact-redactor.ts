@@ -42,7 +42,7 @@ export class FactRedactor {
   }
 }
 
-/** Returns a secret and its two halves, because program output may be truncated in the middle of the secret. */
+/** Returns a secret and its two halves, so that the secret is also redacted when truncated output has only one half. */
 function withHalves(text: string): string[] {
   // Do not split URLs, because the first half could match unrelated URLs.
   if (text.includes('://')) return [text]

@@ -47,7 +47,9 @@ function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root
   if (!isKubernetes(kind)) return []
   const offered = controllersIn(root)
   const missing = offered === null ? [] : CONTROLLERS.filter((name) => !offered.includes(name))
-  return missing.length === 0 ? [] : [noCgroups(kind, `no cgroup controllers for ${missing.join(', ')}`)]
+  return missing.length === 0
+    ? []
+    : [noCgroups(kind, `the kubelet needs cgroup controllers that are not enabled: ${missing.join(', ')}`)]
 }
 
 function controllersIn(root: string): readonly string[] | null {

@@ -36,11 +36,11 @@ import { Neighbours } from './neighbours.ts'
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
 /**
- * A WireGuard tunnel counts as down after receiving nothing for this long. A working tunnel is never that quiet when
- * probed, because WireGuard answers with a keepalive within 10 s even if a firewall drops the probe.
+ * The idle timeout after which a WireGuard tunnel counts as down. On a working tunnel, WireGuard answers a probe with a
+ * keepalive within 10 s, even if a firewall then drops the probe.
  */
 const TUNNEL_IDLE_MS = 30_000
-/** The number of peers probed per round. Up to the same number of peers with failures are probed in addition. */
+/** Each round probes up to this many peers, plus up to this many peers that have known problems. */
 const PEERS_MAX = 8
 const PROBLEMS_MAX = 8
 
@@ -178,7 +178,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
-      // Repeat the checks only if they found a problem, because test-binding a port could disturb its real user.
+      // Repeat only after a failure, because the checks briefly bind ports that a starting service may need.
       if (own.length > 0) await recheck()
       await checkNewRoutes()
       const peers = network.connected()
@@ -216,7 +216,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const report = await readReport(stream)
           recordReport(from, report)
           await sendReport(stream, reportFor(from))
-          // Probe the sender in return, because once this machine is ready it no longer starts routine probes itself.
+          // Probe the peer that sent the report. A machine that is ready sends no routine probes of its own.
           await probePaths(from, report)
         }
         answer().catch((error: unknown) =>

@@ -38,7 +38,7 @@ export class K3osTool implements SlotTool {
     if (ref === null || !/^v[\w.+-]+$/.test(ref)) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'k3os needs the name of a release',
+        'k3os requires a release name for an upgrade',
         'for example: v0.21.5-k3s2r1',
       )
     }
@@ -58,7 +58,7 @@ export class K3osTool implements SlotTool {
     if (next === ref) return ref
     throw new SlotError(
       'MUSTER_E_SLOT_ADAPTER',
-      `k3os upgrade succeeded, but ${next ?? 'nothing'} would boot next, not ${ref}`,
+      `k3os upgrade reported success, but the next boot is set to ${next ?? 'nothing'} instead of ${ref}`,
       'check whether /k3os has free space; the running system is unchanged',
     )
   }
@@ -68,7 +68,7 @@ export class K3osTool implements SlotTool {
     if (next === slot) return
     throw new SlotError(
       'MUSTER_E_SLOT_NOT_STAGED',
-      `${next ?? 'nothing'} would boot next, not ${slot}`,
+      `the next boot is set to ${next ?? 'nothing'} instead of the staged version ${slot}`,
       'another program changed the default boot entry after staging: stage the image again',
     )
   }

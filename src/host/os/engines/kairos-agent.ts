@@ -16,12 +16,12 @@ const MODES: Readonly<Record<string, string>> = {
   passive_boot: 'passive',
   recovery_boot: 'recovery',
 }
-/** The name of the marker that records that an upgrade replaced the active image during the current boot. */
+/** The name of a marker file that exists if an upgrade has replaced the active image since the last boot. */
 const STAGED = 'kairos-staged'
 const EFI = '/efi'
 const IMAGES = `${EFI}/EFI/kairos`
 const ENTRIES = `${EFI}/loader/entries`
-/** Matches the boot entries passive.conf and passive+3.conf (systemd-boot 256), but not command line variants. */
+/** Matches the boot entry passive.conf, with or without a boot counter (passive+3.conf in systemd-boot 256). */
 const PASSIVE = 'passive[.+]*'
 
 export class KairosAgentTool implements SlotTool {
@@ -74,7 +74,7 @@ export class KairosAgentTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         'cannot stage a second OS image before a reboot, because kairos-agent would overwrite the fallback copy of the running OS',
-        'reboot this machine to allow staging again, but only while the other servers are healthy; the reboot keeps the current OS version',
+        'check that the other servers are healthy, then reboot this machine, which keeps its current OS version and allows staging again',
       )
     }
     await this.#rejectAutoReboot()
@@ -139,9 +139,9 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /**
-   * Preserves the working passive image by copying it over the failed active image, because kairos-agent's upgrade
-   * overwrites the passive image with the active image. Also makes the passive slot the boot default in the meantime,
-   * and removes the boot counters from the active boot entries, so that the passive entries do not inherit them.
+   * Protects the working passive image before an upgrade. kairos-agent overwrites the passive image with the active
+   * image, so the failed active image is first replaced by a copy of the passive image. Meanwhile, the passive slot is
+   * the boot default. The active entries' boot counters are removed, so that the passive entries do not inherit them.
    */
   async #keepPassive(): Promise<void> {
     await this.#run('bootctl', 'set-default', PASSIVE)

@@ -165,6 +165,6 @@ export async function deploymentFailure(
 export const changed = (tool: string, slot: string, next: string | null): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_NOT_STAGED',
-    `${tool} would boot ${next ?? 'nothing'} next, not ${slot}`,
+    `the next boot in ${tool} is set to ${next ?? 'nothing'} instead of the staged deployment ${slot}`,
     'another program changed the default boot entry after staging, perhaps the system’s own updates: disable automatic updates, and stage the image again',
   )

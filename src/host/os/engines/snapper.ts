@@ -105,7 +105,7 @@ export class SnapperTool implements SlotTool {
     const indexes: string[] = []
     for (const { alias } of asked) {
       const index = await this.#shell.read(`${INDEX_CACHE}/${alias}/repodata/repomd.xml`)
-      // The fingerprint must cover every zypper repository, so it is unknown if a repomd.xml is not cached.
+      // Without the cached index (repomd.xml) of every zypper repository, the repositories cannot be fingerprinted.
       if (index === null) return null
       indexes.push(index)
     }
@@ -124,8 +124,8 @@ export class SnapperTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // If health-checker is installed, assume that it caused the fallback. Its state file cannot confirm that, because
-    // with systemd-boot, version 1.13 empties the file after the next healthy boot.
+    // If health-checker is installed, assume that it rolled back the snapshot. Its state file is not reliable evidence,
+    // because version 1.13 with systemd-boot empties the file after the next healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {

@@ -53,7 +53,9 @@ const recordSchema = z.strictObject({
       reason: z.string().max(1_024).nullable(),
     })
     .nullable(),
-  /** A rollback that muster requested during the boot `bootId`, and that the update tool may not have performed yet. */
+  /**
+   * A pending rollback that the update tool may not have performed yet, with the boot ID at the time of the request.
+   */
   leaving: z
     .strictObject({ bootId: name, reason: z.string().max(1_024) })
     .nullable()
@@ -171,7 +173,7 @@ export class ToolEngine implements SlotEngine {
     if (written === undefined || slot === after.booted) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'which it does not list' : 'which is the running one'}`,
+        `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'but does not list that slot' : 'but that slot holds the running system'}`,
         'check the status output of the OS update tool; the running system is unchanged',
       )
     }
@@ -192,7 +194,7 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // If the trial boot failed, schedule it again even for the same attempt number, because a retry keeps the number.
+    // A retry reuses the attempt number, so a failed trial boot must not count as already scheduled.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -258,8 +260,9 @@ export class ToolEngine implements SlotEngine {
       }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Ask the update tool why the boot failed only if the slot was set to boot, because tools also mark a slot as bad
-    // while writing it. Always ask a tool that reboots by itself, because the reboot may come before `isSet` is saved.
+    // Ask the update tool why the boot failed only if the slot was selected for booting, because a partly written slot
+    // is also marked as bad. If the tool reboots by itself, always ask, because `isSet` may not have been saved in
+    // time.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }

@@ -59,7 +59,7 @@ export async function checkRoom(directory: string, needed: number): Promise<void
   if (free >= needed) return
   throw new SlotError(
     'MUSTER_E_SLOT_SPACE',
-    `${directory} has ${inMebibytes(free)} free, the image needs ${inMebibytes(needed)}`,
+    `${directory} has ${inMebibytes(free)} free, but the image needs ${inMebibytes(needed)}`,
     'free some space on that file system; the slots are unchanged',
   )
 }

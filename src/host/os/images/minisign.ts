@@ -102,7 +102,7 @@ function verifyDigest(
   if (candidates.length === 0) {
     throw refused(
       `was made with the key ${signature.keyId}, which this machine does not trust`,
-      `sign the image with one of ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
+      `sign the image with one of the trusted keys ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
     )
   }
   const global = Buffer.concat([signature.signature, Buffer.from(signature.trustedComment)])

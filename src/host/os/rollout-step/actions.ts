@@ -30,7 +30,7 @@ export interface CarriedConfig {
 export interface RolloutStepActionsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
-  /** Whether pods cannot start or be reached on the running system. */
+  /** Returns whether pods already failed to start, or were unreachable, before this rollout step. */
   readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
@@ -71,8 +71,8 @@ export class RolloutStepActions {
         if (isLeftArmed(await engine.status(), engine.declares))
           throw new SlotError(
             'MUSTER_E_SLOT_LATER',
-            'the image of a cancelled rollout step is still set to boot next, and only another reboot can undo that on this system',
-            'do not reboot this machine, or reinstall the previous image with `muster upgrade`',
+            'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
+            'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
           )
         this.#keepCarried(status)
         await this.#recovery.renew()
@@ -115,9 +115,7 @@ export class RolloutStepActions {
     }
   }
 
-  /**
-   * Saves the cloud-config embedded in the running image, once the image has passed its trial boot and is the default.
-   */
+  /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */
   #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
     if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }

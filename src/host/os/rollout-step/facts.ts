@@ -24,7 +24,7 @@ export function stagedIn(
   return staged?.digest === image.digest || trial?.digest === image.digest ? image.number : null
 }
 
-/** Returns the number of the upgrade or rollback attempt for which the machine is drained and may reboot, or null. */
+/** Returns the attempt number of the current upgrade or rollback if the machine is ready to reboot, or else null. */
 export function drainedFor(
   turn: RolloutStepState,
   { trial }: SlotStatus,
@@ -34,7 +34,7 @@ export function drainedFor(
   return turn.undoes !== null || armReboots || trial?.attempt === turn.attempt ? turn.attempt : null
 }
 
-/** Returns the upgrade attempt whose image boots next, if that can be undone without a reboot. */
+/** Returns the attempt number of the scheduled trial boot, provided that it can be cancelled without a reboot. */
 export function armedIn(
   turn: RolloutStepState,
   { trial, booted, next }: SlotStatus,

@@ -83,7 +83,7 @@ export async function judgeFailedStart(
     if (!isLeaving && upMs < DEFAULT_POLICY.healthDeadlineMs) {
       await sleep(againMs)
       const minutes = DEFAULT_POLICY.healthDeadlineMs / 60_000
-      const message = `this system is on trial, and has ${minutes} minutes from its boot to become healthy`
+      const message = `the new OS image is on trial, and has ${minutes} minutes from its boot to become healthy`
       return new OnTrialError(message, { cause: error })
     }
     if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)

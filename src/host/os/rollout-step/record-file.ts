@@ -63,8 +63,9 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * Saves the state of the rollout step to rollout.json and then to `second-try`. In this order, a power cut between the
- * writes only repeats the step. In the opposite order, a retried trial boot would seem to have rebooted already.
+ * Saves the state of the rollout step. rollout.json is written before the `second-try` file, so that a power cut
+ * between the writes only repeats the step. In the opposite order, a pending retry would be mistaken for a retry whose
+ * reboot has already happened.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
@@ -136,8 +137,7 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // `takenBack` defaults to 0, because older muster releases write it only at the reboot if the update tool itself
-    // reboots for a rollback.
+    // Older muster releases may not save `takenBack` (the attempt being undone) until the reboot, so it defaults to 0.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -25,7 +25,7 @@ interface Attempted {
   /** The attempt number, which increases across all rollout steps of this machine. */
   readonly attempt: number
 }
-/** A state that is valid only during the boot with the given ID. */
+/** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */
 interface InBoot extends Attempted {
   readonly bootId: string | null
 }
@@ -88,8 +88,8 @@ export interface RolloutStepMemory {
 }
 
 /**
- * The states that are entered only after they have been flushed to disk, because the next boot relies on them. All
- * other states are entered even if saving fails, so that a bad image that fills the disk can still be rolled back.
+ * A transition to one of these states fails unless the state is saved to disk, because the next boot relies on it.
+ * Other transitions ignore write errors, so that a bad image that fills the disk can still be rolled back.
  */
 const DURABLE_STATES: ReadonlySet<RolloutStepState['kind']> = new Set([
   'staging',
@@ -180,7 +180,7 @@ function onTrial(turn: RolloutStepState, { attempt, digest, triesLeft }: Trial):
   return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
 }
 
-/** Whether a fallback to the old OS image belongs to the latest rollout step, or to a later step that was not saved. */
+/** Returns whether a fallback to the old OS image is a new failure, and not left over from an earlier rollout step. */
 function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
   // A rollout step that began in this boot has not rebooted yet, so it cannot have caused the fallback.
   if ('bootId' in turn && turn.bootId === bootId) return false
@@ -206,8 +206,8 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
- * Returns the state of a cancelled rollout step. If the step was a rollback, the state refers to the upgrade attempt
- * that was being undone, so that this upgrade is not reported as failed.
+ * Returns the state of a cancelled rollout step. A cancelled rollback keeps the attempt number of the original upgrade,
+ * so that the upgrade is not reported as failed.
  */
 export const withdrawn = (
   turn: Exclude<RolloutStepState, { readonly kind: 'idle' }>,

@@ -93,13 +93,13 @@ type Finding = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' |
 
 const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
   toolless: (tool) =>
-    `it has no ${tool}, which muster needs to recognise it: install that when you build the image`,
-  missing: () => 'it does not contain muster: install that below /usr when you build the image',
+    `it has no ${tool}, which muster needs to identify the running OS: install ${tool} when you build the image`,
+  missing: () => 'it does not contain muster: install muster under /usr when you build the image',
   idle: () => 'nothing in it starts muster: run `systemctl enable muster` when you build the image',
   astray: (program) =>
-    `its service for muster starts ${program}, which does not exist there: install the current muster when you build the image`,
+    `its muster service starts ${program}, which does not exist there: install the current muster when you build the image`,
   refuses: (key) =>
-    `its muster is older, and exits because it does not know ${key}: install a newer one, or first remove that key from the configuration`,
+    `its muster is older, and exits because it does not know ${key}: install a newer muster, or first remove that key from the configuration`,
   older: (level) =>
     `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
   shut: () => 'it cannot unlock an encrypted disk: build it with the current `muster image build`',

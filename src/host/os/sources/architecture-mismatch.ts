@@ -13,7 +13,7 @@ export function architectureMismatch(
   const { images } = command.target
   if (images.some(({ arch }) => arch === null || arch === here)) return null
   return no(
-    `there is no image for ${here}, which this machine needs, only for ${images.map(({ arch }) => arch).join(', ')}`,
+    `this machine needs an image for ${here}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,
     'specify an image for every architecture in the cluster, all in one command',
   )
 }

@@ -8,7 +8,7 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 
 const OFFERED_MAX = 16
-/** The number of prepared upgrades whose images (gigabytes each) are kept: the latest, and one more for a retry. */
+/** How many recently prepared upgrades keep their images on disk: the latest upgrade, and one more for a retry. */
 const OFFERS_KEPT = 2
 
 const keptSchema = z.strictObject({

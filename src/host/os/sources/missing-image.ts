@@ -1,4 +1,4 @@
-/** Delays the error that no machine has an image, because the only machine with the image may be rebooting. */
+/** Waits before reporting an OS image as missing, because the only machine that has the image may be rebooting. */
 import type { Progress } from '../../downloads/content.ts'
 import type { FetchProgress } from '../slot-controller.ts'
 

@@ -25,7 +25,7 @@ const RETENTION_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
 /** The number of uploads to keep, which allows for two attempts with two architectures each. */
 const UPLOADS_MAX = 4
-/** The disk space needed per byte of container archive, for the archive, layers, extracted tree and final image. */
+/** Converting a container archive needs this multiple of its size, for the archive, layers, files and final image. */
 const CONTAINER_FACTOR = 4
 
 const uploadSchema = z.object({
@@ -134,7 +134,8 @@ export class Uploads {
         await unpacked(packed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null) throw refused('the file size differs from the size that the command declared')
+      if (piece === null)
+        throw refused('the file size differs from the size declared at the start of the upload')
       this.#compared.set(sha256, { offset, piece, index })
       const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
       return { bytes, lacks: piece.lacks.toString('base64') }
@@ -252,7 +253,10 @@ const MAKE_ROOM =
 
 function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the uploaded file')
-  const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
+  const hint =
+    code === 'MUSTER_E_CONTENT_SPACE'
+      ? MAKE_ROOM
+      : 'check the disk of the receiving machine, and its `dmesg` output'
   return new ContentError(code, message, hint, { cause: error })
 }
 

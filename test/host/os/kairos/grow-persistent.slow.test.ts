@@ -108,7 +108,7 @@ it('says which step failed, and goes on from there at the next start', async () 
   const { grow, sizes, replace, restore } = machine()
   replace('partx', 'exit 0')
   expect(await grow()).toMatchObject([
-    { code: 'disk.not-grown', message: expect.stringContaining('the kernel did not take the new size') },
+    { code: 'disk.not-grown', message: expect.stringContaining('the kernel did not apply the new size') },
   ])
   restore('partx')
   expect(sizes()).toEqual({ table: ALL_MIB, kernel: 256, isResized: false })

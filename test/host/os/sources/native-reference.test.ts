@@ -169,8 +169,8 @@ describe('words', () => {
   })
 
   it.each<[SlotKind, string, string, RegExp]>([
-    ['rauc', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(rauc\) do not support ref:/],
-    ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) do not support ref:/],
+    ['rauc', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(rauc\) does not support ref:/],
+    ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) does not support ref:/],
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
   ])('%s refuses %s before anything begins', async (kind, source, code, message) => {

@@ -124,7 +124,8 @@ export class HolePunching {
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // Do not check for direct packets in the first turn, because a stale direct endpoint would look like a success.
+    // Do not check for direct packets in the first round of hole punching. WireGuard may still show an old direct
+    // endpoint then, which would be mistaken for success.
     const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard

@@ -29,7 +29,7 @@ const CHANGES_PER_SECOND = 1 / 300
 const CHANGES_AT_ONCE = 3
 /** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
 const CACHE_MS = 1_000
-/** The shorter lifetime of the endpoint cache if it lacks the requesting peer, which may have only just connected. */
+/** If the requesting peer is not in the endpoint cache, the cache is refreshed once it is older than this. */
 const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200
 
@@ -164,8 +164,8 @@ export function watchObservedAddress(
 
   return {
     moved: (own) => {
-      // Remember this machine's previous endpoints, because peers keep reporting them for a while. Mistaking one for a
-      // public endpoint would break the site's mesh for three minutes after a subnet change.
+      // Remember this machine's previous local endpoints, because peers keep reporting them after an address change.
+      // Otherwise they would be mistaken for public endpoints, which would break the mesh for three minutes.
       for (const endpoint of endpointsAt(addresses, meshPort))
         former.set(endpoint, performance.now() + KEPT_MS)
       for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)

@@ -67,8 +67,8 @@ class LatestByObserver {
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // Forget this machine's previous public endpoint once two peers report that it has changed, because one could lie.
-    // One report suffices if only one other peer saw the previous endpoint, because that peer may be off for hours.
+    // Drop reports of this machine's old public endpoint once two peers have seen it change, because a single peer
+    // could lie. If only one old report remains, drop it at once, because its sender may be offline for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)

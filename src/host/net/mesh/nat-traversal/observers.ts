@@ -2,8 +2,8 @@
 import type { NodeId } from '../../../../core/base/ids.ts'
 
 /**
- * How many peers are asked for this machine's public endpoint per round. Two answers are enough to detect a symmetric
- * NAT, but some peers cannot answer.
+ * How many peers are asked for this machine's public endpoint per round. Detecting a symmetric NAT needs two answers,
+ * and more peers are asked in case some cannot answer.
  */
 const ASKED = 4
 /** After an address change, peers are asked for our public endpoint in this many consecutive rounds (one minute). */

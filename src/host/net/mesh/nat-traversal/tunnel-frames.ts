@@ -68,7 +68,7 @@ export const isWireguardMessage = (frame: Uint8Array): boolean =>
 
 export const isTunnelMessage = (frame: Uint8Array): boolean => frame.length > 1 && frame[0] === 0
 
-/** Encodes several frames into one buffer, because each stream write has a fixed cost. */
+/** Encodes several frames into one buffer, so that they can be sent with a single stream write. */
 export function joinFrames(frames: readonly Uint8Array[]): Uint8Array {
   const bytes = frames.reduce((sum, frame) => sum + LENGTH_BYTES + frame.length, 0)
   const chunk = Buffer.allocUnsafe(bytes)

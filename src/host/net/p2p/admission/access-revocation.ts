@@ -9,8 +9,8 @@ import { remoteIp } from './strangers.ts'
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
 const REVOKED_NOTICE_MS = 500
 /**
- * A connection that closes within this time counts as rejected by the peer. The time is shorter than the delay after
- * which duplicate connections are closed (CLOSE_AFTER_MS in connections.ts).
+ * If a new connection closes within this time, the peer is assumed to have rejected it. Duplicate connections are
+ * closed later than this (CLOSE_AFTER_MS in connections.ts), so they do not count as rejections.
  */
 const REJECTED_WITHIN_MS = 400
 

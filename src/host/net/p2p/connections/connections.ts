@@ -11,8 +11,8 @@ const CLOSE_AFTER_MS = 500
 /** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * The ping timeout for an old connection after the peer has opened a new, relayed one. Our replies use the old
- * connection until the ping fails, so this must be below {@link DEAD_MS}, after which the peer gives up on the new one.
+ * The ping timeout for checking an existing connection after the peer has reconnected through a relay. It is below
+ * {@link DEAD_MS}, so that our replies move to the new connection before the peer times out waiting for them.
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
@@ -32,9 +32,7 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /**
-   * Called when the peer opens a worse connection, such as a relayed one, which suggests that the current one is dead.
-   */
+  /** Called when the peer reconnects by a worse route, such as a relay, a sign that the old connection is dead. */
   suspected?(peer: string): void
 }
 

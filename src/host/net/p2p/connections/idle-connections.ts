@@ -13,8 +13,8 @@ import { type Connections, closeGracefully } from './connections.ts'
 
 const ROUND_MS = 30_000
 /**
- * Idle connections are closed only above these counts. The counts are twice the number that a node opens proactively,
- * so that closed connections are not reopened at once.
+ * Idle connections are closed only while a node has more connections than this. The limit is twice the number that a
+ * node tries to keep open, so that the node does not redial at once.
  */
 const DIRECT_MAX = 2 * CONNECTIONS_KEPT
 const RELAYED_MAX = 2 * RELAYED_KEPT

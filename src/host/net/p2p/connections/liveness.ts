@@ -10,8 +10,8 @@ export const ANSWER_MS = 2_200
 /** A connection counts as dead if a message is not acknowledged within this time, which allows for a busy peer. */
 export const DEAD_MS = 5_000
 /**
- * The deadlines for sending and receiving the acknowledgement of a reply. They are longer than for other messages, so
- * that an agent's next heartbeat, due within 4 s, can serve as the acknowledgement.
+ * The timeouts for acknowledging a reply message: when to send an explicit acknowledgement, and (below) when to treat
+ * the connection as dead. Both are long, so that an agent's next heartbeat (every 4 s) can be the acknowledgement.
  */
 export const LATER_ANSWER_MS = 8_000
 export const LATER_DEAD_MS = 12_000
@@ -22,8 +22,8 @@ export const IDLE_DEAD_MS = 150_000
 
 const LATE_MS = 50
 /**
- * The largest margin added to peer timeouts after this process has stalled. The cap ensures that an overloaded machine
- * still detects a dead peer within 20 s.
+ * After this process stalls, peer timeouts are extended by the length of the stall plus at most this margin. The cap
+ * ensures that an overloaded machine still detects a dead peer within 20 s.
  */
 const EXCUSED_MAX_MS = 750
 

@@ -56,8 +56,8 @@ export function musterDht(
         const why = rules.fault(new TextDecoder().decode(key), value)
         if (why === null) return
         ports.count('network.dht.refused')
-        // Throttle the log, which forged records could flood. The key is the reason, as libp2p does not name the
-        // sender.
+        // Throttle this warning so that forged records cannot flood the log. Throttle per reason, because libp2p does
+        // not identify the sender.
         if (throttle.mayLog(why, performance.now())) ports.log('warn', 'network.dht.refused', { why })
         throw new Error(why)
       },

@@ -67,8 +67,8 @@ export function sendFromEach(
   send: (socket: multicastDNS.MulticastDNS, sent: () => void) => void,
 ): void {
   for (const address of addresses) {
-    // These sockets only send, because a socket bound to one address receives no multicast. Only the first socket has
-    // multicast loopback, so that this machine does not answer its own query once per interface.
+    // Open a temporary socket to send from this address. Enable multicast loopback only for the first address, so that
+    // this machine receives its own query once, and not once per interface.
     const socket = multicastDNS({ interface: address, loopback: address === addresses[0] })
     // Ignore send errors, because the address may just have been removed.
     socket.on('error', () => undefined)

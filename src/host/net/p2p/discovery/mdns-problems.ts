@@ -38,7 +38,7 @@ export function multicastProblem(
       severity: 'warning',
       message:
         'muster listens only on loopback addresses: peers that find this machine by mDNS cannot reach it',
-      hint: `listen on an address of the network (muster.listen or --listen), ${PEERS_HINT}`,
+      hint: `listen on a LAN address (muster.listen or --listen), ${PEERS_HINT}`,
     }
   }
   return null

@@ -269,9 +269,9 @@ class MdnsQuerier implements MdnsDiscovery {
   }
 
   /**
-   * Filters incoming mDNS packets, which cost a millisecond each and reach every node. Responses from connected peers
-   * are skipped, and only a random share of queries is answered. If no node answered a query, all nodes answer the next
-   * one, because the share is too small when most members are at other sites.
+   * Filters incoming mDNS packets to save CPU time. Responses from connected peers are ignored, and each query is
+   * answered only with some probability. If nobody answered the previous query, this node always answers, because there
+   * may be few other members on this LAN.
    */
   #filterIncoming(mdns: MdnsSocket, tag: string): void {
     let isAnswered = false
@@ -291,8 +291,8 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
         const now = performance.now()
-        // A query within DUPLICATE_MS of the last is the same query over the other IP version. Do not count the first
-        // copy as unanswered, because no node has had time to answer it.
+        // Treat a query within DUPLICATE_MS of the previous query as a duplicate (sent over both IPv4 and IPv6), and
+        // not as a retry of an unanswered query.
         if (now - askedAt >= DUPLICATE_MS) wasAnswered = isAnswered
         askedAt = now
         isAnswered = false

@@ -68,8 +68,8 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
-    // The round trip from the relay to the peer is at most `pingMs - toRelayMs`. By the triangle inequality, a direct
-    // round trip to the peer takes at least `toRelayMs` minus that time.
+    // Estimate a lower bound for the direct round-trip time to the peer with the triangle inequality: our time to the
+    // relay, minus the relay's time to the peer (which is at most `pingMs - toRelayMs`).
     const leastMs = toRelayMs - (pingMs - toRelayMs)
     return leastMs > NEAR_MS ? leastMs : null
   }

@@ -21,8 +21,8 @@ const PAUSE_MAX_MS = 30_000
 /** The retry delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 4
 /**
- * The maximum backoff for relay requests grows by this much per unreachable peer, so that 50 such peers cause less than
- * one request per second. Slow retries suffice, because most of these peers are off and will dial when they boot.
+ * The maximum backoff for relay requests is this value times the number of unreachable peers, which bounds the total
+ * request rate. Most unreachable peers are powered off, and reconnect by themselves when they boot.
  */
 const PAUSE_PER_TARGET_MS = 5_000
 /**
@@ -102,7 +102,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       return isAnyAway()
     },
     ROUND_MS,
-    // Even when idle, poll often enough to notice a lost peer by the time that a relay should be tried.
+    // The idle polling interval equals the delay before a relay is tried, so that a lost peer is noticed in time.
     HEAD_START_MS,
   )
 }

@@ -207,7 +207,8 @@ export async function startMessages({
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()
       closeDead(peer, () => connection.abort(reason))
-      // If the peer has another connection, send a keepalive on it to replace acknowledgements lost on the dead one.
+      // If another connection to the peer exists, send a keepalive there, so that the peer does not time out waiting
+      // for acknowledgements that were lost with the dead connection.
       if (connections.to(peer) !== null) send(peer, EMPTY)
     }
     for (const peer of liveness.owed(now)) send(peer, EMPTY)

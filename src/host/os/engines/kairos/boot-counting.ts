@@ -52,7 +52,7 @@ const ACTIVE = 'muster_active'
 const PASSIVE = 'muster_passive'
 /** The variable that records which slot last booted as a fallback. Only muster reads it. */
 const STOOD_IN = 'muster_stood_in'
-/** The boot counter value that leaves one attempt, because GRUB skips a slot after three failed boots. */
+/** GRUB skips a slot after three failed boots, so setting its counter to 2 allows exactly one more attempt. */
 const ONE_BOOT_LEFT = '2'
 
 export interface AfterBoot {

@@ -124,7 +124,7 @@ export class KairosEngine implements SlotEngine {
         Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)),
       )
     })
-    // Run the user's hooks only after the space check passes, because a failing check is retried indefinitely.
+    // Run the user's hooks after the disk space check, so that they do not run again each time that check fails.
     await this.#stages.before()
     await this.#disk.writable(async () => {
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
@@ -181,8 +181,8 @@ export class KairosEngine implements SlotEngine {
     const uuid = uuidOfDigest(digest)
     const isSame = record.armed?.attempt === attempt
     const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
-    // An earlier call may already have moved the image to active.img. If that copy failed to boot and the image has
-    // been staged again, replace active.img with the newly staged copy.
+    // An earlier call may already have installed the image as active.img. Install the image again only if it failed to
+    // boot and has since been staged again.
     const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
     const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
@@ -297,15 +297,15 @@ export class KairosEngine implements SlotEngine {
     if (own === null)
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'this command works only in the recovery system of a disk from `muster image make`',
+        'this command works only in the recovery system, on a machine installed from a `muster image make` image',
         'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
     const { slot: next, once } = nextOf(facts)
     if (once)
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
-        'cannot repair the system, because the next boot is a trial of a new image, or uses a one-time boot entry',
-        'run `reboot` first: if that boot fails, the machine falls back by itself',
+        'cannot repair the system while a trial boot or another one-time boot is scheduled',
+        'run `reboot` to complete the scheduled boot first; if that boot fails, the machine falls back automatically',
       )
     const slot = next === 'passive' ? next : 'active'
     await this.#disk.writable(async () => {
@@ -383,7 +383,7 @@ export class KairosEngine implements SlotEngine {
     if (free >= needed) return
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${on} has ${mebibytes(free)} MiB free, the image needs ${mebibytes(needed)}`,
+      `${on} has ${mebibytes(free)} MiB free, but the image needs ${mebibytes(needed)} MiB`,
       'free some space on that partition, or use a smaller image; the slots are unchanged',
     )
   }
@@ -473,7 +473,7 @@ function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly u
   return ended?.displaced?.bootId === bootId ? ended.displaced : null
 }
 
-/** Returns whether the last upgrade installed this image and was rolled back, even if the image is running now. */
+/** Returns whether the image belongs to the last upgrade and was rolled back. The image may still be running. */
 const isRolledBack = ({ ended }: SlotRecord, uuid: string): boolean =>
   ended?.how === 'rolled-back' && uuidOfDigest(ended.digest) === uuid
 

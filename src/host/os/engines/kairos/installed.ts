@@ -56,7 +56,7 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
   if (!isAsked || (await hasName(image, BOOT_ARGS))) return
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `the image has no ${BOOT_ARGS}, and this machine’s GRUB reads the kernel’s command line from there`,
+    `the image has no ${BOOT_ARGS}, which this machine’s GRUB needs for the kernel command line`,
     'build the image from a Kairos image (kairos-init writes that file); the slots are unchanged',
   )
 }

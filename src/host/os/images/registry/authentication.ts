@@ -95,8 +95,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
     throw new RegistryError(
       bearer === undefined
-        ? `the registry offers no login with a name and a password (${offers.slice(0, 100)})`
-        : `the registry’s tokens come from ${redactedUrl(realm)}, which is not an https URL`,
+        ? `the registry does not support password authentication (${offers.slice(0, 100)})`
+        : `the registry’s token endpoint ${redactedUrl(realm)} is not an https URL`,
       true,
     )
   }
@@ -111,11 +111,12 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       if (statusCode === 429) throw httpError(response)
       if (basic === null && [401, 403].includes(statusCode)) throw loginRequired(host)
-      const why = `${redactedUrl(url.href)} did not give a token (HTTP status ${statusCode})`
+      const why = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
       throw new RegistryError(why, FINAL_STATUS.has(statusCode))
     }
     const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
-    if (!token.success) throw new RegistryError(`${redactedUrl(url.href)} did not give a token`, true)
+    if (!token.success)
+      throw new RegistryError(`${redactedUrl(url.href)} did not return an access token`, true)
     return token.data
   }
 
@@ -175,7 +176,7 @@ export const LIMITED = 'too many requests'
 
 function httpError({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
   const reasons: Readonly<Record<number, string>> = {
-    401: 'it rejects the credentials',
+    401: 'the registry rejects the credentials',
     403: 'access is denied',
     404: 'there is no such image',
     429: LIMITED,

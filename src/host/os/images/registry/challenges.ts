@@ -27,7 +27,7 @@ export function parseChallenges(header: string): AuthChallenge[] {
     const text = element.trim()
     if (text === '') continue
     const { scheme, name, value } = (WITH_VALUE.exec(text) ?? PART.exec(text))?.groups ?? {}
-    // Start a new map after a malformed element too, so that later parameters do not join the previous scheme.
+    // A malformed element also ends the current challenge, so that the parameters after it are not added there.
     if (scheme !== undefined || name === undefined) parameters = new Map()
     if (scheme !== undefined) challenges.push({ scheme: scheme.toLowerCase(), parameters })
     if (name !== undefined && value !== undefined) parameters.set(name.toLowerCase(), unquoted(value))
