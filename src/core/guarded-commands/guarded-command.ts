@@ -53,7 +53,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // Repeat the approval for the same process, which asks again if the daemon crashed before it replied.
+  // If the daemon crashed before replying, the same process asks again whether it may start. Approve it again.
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
     return
@@ -85,7 +85,7 @@ export function cancelGuardedCommand(
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
-/** Records a command's exit. A command that reboots the machine is complete only after the boot, unless it failed. */
+/** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
 export function noteGuardedCommandExit(
   { state, now }: Step,
   ended: Extract<Event, { kind: 'errand.over' }>,
@@ -144,7 +144,7 @@ export function tickGuardedCommand(step: Step): void {
 
 /**
  * Whether to keep the disruption lock because the machine cannot run or expose pods yet. After a deadline the lock is
- * released anyway, because a command that repairs the machine may need it.
+ * released anyway, so that an operator can run a repair command.
  */
 const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
@@ -242,7 +242,7 @@ export function noteGuardedCommandVerdict(
 const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
   verdict?.attempt === attempt ? verdict : null
 
-/** Clears this node's note that it rebooted without the disruption lock, once the cluster history has recorded that. */
+/** Clears the local "rebooted without the disruption lock" flag once the cluster history records the reboot. */
 function noteReboot(step: Step): void {
   const { state } = step
   const { boot } = state.durable

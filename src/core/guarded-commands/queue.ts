@@ -49,7 +49,7 @@ function forgetStale({ errands }: NodeState, now: Millis): void {
   for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)
 }
 
-/** Returns what blocks the node's command, apart from its queue position and a needed leadership transfer. */
+/** Returns why the node's command cannot run now, or null. The caller checks the queue and the leadership. */
 function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandFault | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
@@ -87,8 +87,8 @@ function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCo
 }
 
 /**
- * Describes the first queued command if nothing but agents that are being updated keeps it from the disruption lock.
- * The leader then updates no further agents, so that a rollout cannot starve the command.
+ * Describes the first queued command if it is waiting only for agents to finish their updates. The leader then starts
+ * no further agent updates, so that a rollout cannot starve the command.
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step

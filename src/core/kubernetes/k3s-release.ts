@@ -24,7 +24,7 @@ export const OFFICIAL_K3S: ReleaseSource = {
   },
 }
 
-/** The binary's name in a release and in its lists of checksums. */
+/** The file name of the k3s binary for each architecture, as used in release downloads and checksum files. */
 export const K3S_FILES: Readonly<Record<ReleaseArchitecture, string>> = {
   amd64: 'k3s',
   arm64: 'k3s-arm64',

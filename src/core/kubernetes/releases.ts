@@ -18,7 +18,7 @@ const SINCE = {
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
   /** The k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing`, and extra arguments for etcd. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
-  /** Arguments for kube-router. Without them it routes pods as if all machines were on one LAN. */
+  /** Support for passing arguments to kube-router, which by default assumes that all machines are on one LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
   /** Traefik as the workers' load balancer. The default, Envoy, has no build for ARMv7. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
@@ -61,7 +61,7 @@ const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
 const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
   a > x || (a === x && b >= y)
 
-/** Classifies a release's etcd: `old` cannot be upgraded to etcd 3.6, `mended` can, and `newer` is etcd 3.6. */
+/** Classifies the bundled etcd: `old` is before 3.5.26, `mended` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
 function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' | 'newer' {
   const { mended, newer } = OWN_ETCD[kind]
   if (isFrom(minor, patch, newer)) return 'newer'

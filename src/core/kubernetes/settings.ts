@@ -117,7 +117,7 @@ const compared = new WeakMap<
 >()
 
 /**
- * Lists the settings that differ from the plan. Only the version is shown with its values, because others are long.
+ * Lists the local settings that differ from the cluster's. Values are omitted for brevity, except the version.
  * @param keyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
  */
 export function k3sDifferences(
@@ -151,7 +151,7 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
     )
 }
 
-/** An optional key, such as `manifests`, may be absent on either side. */
+/** Returns the keys whose values differ between two objects, including keys that only one object has. */
 const differingKeys = <T extends object>(a: T, b: T): (keyof T & string)[] =>
   (Object.keys({ ...b, ...a }) as (keyof T & string)[]).filter(
     (key) => !sameBytes(encode(a[key] ?? null), encode(b[key] ?? null)),

@@ -11,8 +11,8 @@ export interface Downgrade {
 }
 
 /**
- * Returns an error for a possible downgrade. Unsetting the version selects the preinstalled binary: after an
- * upgrade to 1.36.4, /usr/local/bin/k3s may still be the preinstalled 1.36.3.
+ * Returns an error if the new settings may downgrade k3s or k0s. Removing the version from the settings can be a
+ * downgrade too, because machines then return to their preinstalled binary.
  * @param running the versions that machines run, or may run
  */
 export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {

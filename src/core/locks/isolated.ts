@@ -36,7 +36,7 @@ export function tickIsolated({ state, now }: Step): void {
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
-  // A sole voter is its own leader, so it never counts as isolated.
+  // The server of a single-server cluster is always the leader, so it never counts as isolated.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -53,7 +53,8 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
 }
 
 /**
- * Tracks how long a condition has been true. A null observation means unknown, and resets the timer after `breakMs`.
+ * Tracks how long a condition has been true. The timer resets if the condition is unknown (null) for longer than
+ * `breakMs`.
  */
 function lasting(
   before: LastingCondition | null,
@@ -88,7 +89,7 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // Also require a current observation, because an etcd member that stopped answering may have found a leader since.
+  // Check that etcd is still leaderless now, because it may have found a leader since its last report.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -44,8 +44,8 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 }
 
 /**
- * Whether etcd has a voting member that muster has not recorded, because its join was aborted just before it succeeded.
- * That server must finish joining before another server goes down, because etcd's quorum may need its vote.
+ * Whether etcd has a voting member that muster has not recorded, which happens if a join succeeds after muster aborted
+ * it. No other server may go down until the member is recorded, because etcd's quorum may need its vote.
  */
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
   // Use each member's own report, because the leader's summary of those reports is one heartbeat behind.

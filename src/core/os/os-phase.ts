@@ -75,9 +75,7 @@ export type OsPhase =
    * The new image failed its trial boot. A server now needs the other servers' approval to reboot into the old image.
    */
   | 'failed'
-  /**
-   * The running image is rejected, but the rollout no longer allows a reboot. The next boot uses the previous image.
-   */
+  /** The running OS image was rejected after its rollout was aborted. The next boot uses the previous image. */
   | 'disowned'
   | 'fallen'
   /** The machine runs the desired image, but has not been healthy for long enough yet. */
@@ -137,7 +135,7 @@ export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
 export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
 
-/** An image in its trial boot must also pass the checks that it can run and expose pods (rule 17). */
+/** Whether the machine can run and expose pods. This is required only during a trial boot (rule 17). */
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
@@ -169,8 +167,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
 }
 
 /**
- * Whether this node still heard the leader {@link LEADER_QUORUM_MS} after becoming healthy. A leader without a majority
- * steps down within that time, so this rules out a new OS image that cuts both off from the other servers.
+ * Whether this node is in contact with a majority of servers. A leader without a majority steps down within {@link
+ * LEADER_QUORUM_MS}, so a heartbeat received after that period proves that the leader has a majority.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
@@ -212,12 +210,12 @@ export const isLeftover = (
   { trial, digest }: { readonly trial: number | null; readonly digest: string | null },
 ): boolean => trial !== attempt && (isBack || !isImageOf(target, digest))
 
-/** Whether the new image was booted by accident, such as a power cut, and its rollout has been aborted. */
+/** Whether an unplanned reboot, such as a power cut, started the OS image of an aborted rollout. */
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Whether the node still runs the image that is being rolled back, although it is recorded as rolled back. That image
- * must not be made permanent, so that the machine can still return to the previous image.
+ * Whether the cluster state lists this node as rolled back, although the node still runs the unwanted OS image. That
+ * image must not be made permanent, so that the node can still return to the previous image.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

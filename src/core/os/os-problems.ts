@@ -30,7 +30,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
-/** Returns a hint to end a lost machine's rollout step, which never times out and blocks all other operations. */
+/** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
 export const lostText = (plan: Plan): string =>
   isOsUnderWay(plan) ? `end the rollout step of the lost machine with ${osBreakText(plan)}, then ` : ''
 

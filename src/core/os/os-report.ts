@@ -29,7 +29,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
   }
 }
 
-/** Returns the number of the rollout that this machine is ready for (`staged`), and any problem in preparing. */
+/** Returns the number of the OS rollout whose image is ready to boot (`staged`), and any error in staging it. */
 export function osReadiness({ os }: Plan, facts: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
   const { problem } = facts
   if (os === null || !os.isBack) return { staged: facts.staged, problem }

@@ -25,8 +25,7 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // The previous daemon process may have begun a rollback without the servers' approval, so assume that a reboot is
-  // near.
+  // Assume that a reboot is imminent, because an OS rollback may have begun before the daemon restarted.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -81,8 +80,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // Both `rest` and `stage` cancel the boot of the new image and uncordon the node, which would otherwise stay
-    // drained.
+    // The upgrade is cancelled. Both instructions below uncordon the node and keep the new image from booting.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -110,8 +108,8 @@ const CHANGED =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
 /**
- * Whether a mutable tag gave this machine a different OS image than the first upgraded machine with the same
- * repositories.
+ * Whether this machine received different OS content than the first machine that upgraded from the same repositories.
+ * This happens if the repositories change during the rollout.
  */
 function hasDifferentImage(
   { heartbeats }: NodeState,
@@ -135,8 +133,8 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
 }
 
 /**
- * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval. An agent only
- * needs to reach the leader, and not even that for a rollback, because the new image may have broken its network.
+ * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval, and an agent
+ * must reach the leader. An agent may roll back without a leader, because the new image may have broken its network.
  */
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false

@@ -15,7 +15,7 @@ import { DEFAULT_POLICY, type OsFacts, type OsOrder } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
-/** The problems that block a node from its start until it reboots or an operator intervenes. */
+/** The problems that are detected at startup, and that disable a node until a reboot or a manual fix. */
 const SINCE_START: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
 export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | null {

@@ -43,8 +43,7 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
-  // Record the rollback, so that this server approves no other server's reboot if its disk recovers before it goes
-  // down.
+  // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.
   state.os.selfRollbackAt = now
   // Forget the desired OS state that was last sent, so that it is sent to the host layer again once the disk recovers.
   state.lastOrders.os = ''

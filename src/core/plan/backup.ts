@@ -30,8 +30,8 @@ export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boole
   a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
 
 /**
- * Returns the settings after a cancelled restore, with no manifests if the restore had replaced them. The datastore may
- * now hold old or restored data, and manifests that do not match it would make k3s or k0s delete objects.
+ * Returns the settings to use after a restore is cancelled. Manifests from the backup are dropped, because they may not
+ * match the remaining data, and k3s or k0s would then delete objects.
  */
 export const settingsAfterCancelledRestore = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null

@@ -28,9 +28,7 @@ export const outcomeSchema = z.strictObject({
 })
 export type LockOutcome = z.infer<typeof outcomeSchema>
 
-/**
- * A machine's signed statement that it gives up its rollout step: it is healthy, and will not restart for that step.
- */
+/** A machine's signed statement that it has postponed its rollout step, and will not restart for now. */
 export const declineSchema = z.strictObject({
   act: ownLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
@@ -51,11 +49,11 @@ export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** Sets a new cluster's format level, and the settings that the older format of its initial state could not store. */
+  /** Sets a new cluster's data format level, and adds the settings that the bootstrap format cannot store. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
-  /** Another attempt to rebuild the datastore. */
+  /** Retries the datastore rebuild on this server. */
   z.strictObject({ kind: z.literal('reset'), node: nodeIdSchema }),
   /** Restores the datastore from the snapshot taken before a rollout, on the server that has the snapshot. */
   z.strictObject({ kind: z.literal('restore'), node: nodeIdSchema }),
@@ -65,13 +63,13 @@ const causeKinds = [
   z.strictObject({ kind: z.literal('promote'), sealed: sealedSecretSchema }),
   /** Starts removing a dead server, or a revoked server whose removal was interrupted. */
   z.strictObject({ kind: z.literal('remove'), node: nodeIdSchema, why: z.enum(['dead', 'revoked']) }),
-  /** The datastore no longer lists this server. */
+  /** Records that a server has been removed from the datastore's member list. */
   z.strictObject({ kind: z.literal('datastore-left'), node: nodeIdSchema, attempt: countSchema }),
   /** Completes the removal of a server. */
   z.strictObject({ kind: z.literal('left'), node: nodeIdSchema, attempt: countSchema }),
   /** Cancels the removal of a server that the other servers still need. */
   z.strictObject({ kind: z.literal('stay'), node: nodeIdSchema, attempt: countSchema }),
-  /** A machine with a new identity gets its old name back. */
+  /** Gives a reset or replacement machine the name of the former member that it replaces. */
   z.strictObject({ kind: z.literal('rename'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('command'),
@@ -81,7 +79,7 @@ const causeKinds = [
     records: z.array(signedRecordSchema).max(2),
     /** For a promotion: the servers' secret, encrypted for the new server. */
     sealed: sealedSecretSchema.nullable(),
-    /** For an upgrade: Kubernetes' version in the servers' current image. */
+    /** The Kubernetes version in the servers' current OS image. Used only by the upgrade command. */
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
@@ -91,7 +89,7 @@ const causeKinds = [
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
-  // The etcd heartbeat interval (changes/etcd-heartbeat.ts).
+  // Changes the etcd heartbeat interval (changes/etcd-heartbeat.ts).
   z.strictObject({ kind: z.literal('pace'), heartbeatMs: countSchema }),
   // Settings rollouts (changes/settings-rollout.ts). A `turn` is an agent's rollout step.
   z.strictObject({ kind: z.literal('upgrade'), node: nodeIdSchema }),

@@ -140,7 +140,7 @@ const givenBy = (what: Cause['what']): Plan['history'][number]['by'] =>
     ? { who: authorOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
     : null
 
-/** Names a command's author. A signed command shows its key, because the forwarding node could claim any name. */
+/** Returns a command's author. For a signed command this is the key, because the user name can be forged. */
 const authorOf = ({ who, operator }: OrderedCommand): string =>
   operator === null ? who : `operator …${operator.operator.slice(-8)}`
 

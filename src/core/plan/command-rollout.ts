@@ -23,7 +23,7 @@ export const guardedCommandSchema = z.strictObject({
     .refine((words) => words[0] !== '' && !words.some((word) => word.includes('\0')), {
       error: 'this is not a command',
     }),
-  /** The command reboots the machine, and is done only after that. */
+  /** True if the command reboots the machine, and so counts as complete only after the reboot. */
   reboots: z.boolean(),
   drains: z.boolean(),
   /** The rollout halts if a machine is not healthy again within this time. */

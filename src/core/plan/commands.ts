@@ -47,7 +47,8 @@ const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
 )
 
 /**
- * Returns the settings that differ. A change to `operators` also includes `readers`, which it would otherwise clear.
+ * Returns the changed settings. `readers` is always sent with `operators`, because sending `operators` alone would
+ * clear the read-only keys.
  */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
@@ -128,7 +129,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     /** Targets the OS image rollout, even if another rollout is also in progress. */
     kind: z.literal('os').optional(),
     limits: limitsSchema.optional(),
-    /** Roll back without a restore, although the older Kubernetes may be unable to read the datastore. */
+    /** Rolls back the OS but keeps the current datastore, although the older Kubernetes may be unable to read it. */
     keepDatastore: z.literal(true).optional(),
     /** Also restore the datastore snapshot from before the rollout. Writes since the snapshot are lost. */
     restoreSnapshot: z.literal(true).optional(),

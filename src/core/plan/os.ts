@@ -51,7 +51,7 @@ export const policySchema = z.strictObject({
   maxUnavailable: z.number().int().min(1).max(64),
   /** Reboot servers even if the cluster loses its quorum meanwhile (rule 6). */
   acceptDowntime: z.boolean(),
-  /** A machine falls back to its previous image if it is not healthy this long after booting the new image. */
+  /** The time that a machine has to become healthy on the new image, before it falls back to the previous image. */
   healthDeadlineMs: z.number().int().min(30_000).max(86_400_000),
   /** Take a datastore snapshot first, for images that change the minor version of Kubernetes. */
   snapshot: z.boolean(),
@@ -118,7 +118,7 @@ export type OsRollout = z.infer<typeof osSchema>
 export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean =>
   digest !== null && images.some((image) => image.digest === digest)
 
-/** Identifies what a machine actually received for an image with a mutable tag. */
+/** Identifies the OS content that a machine installed from a source that can change, such as a mutable tag. */
 export interface ImageOrigin {
   /**
    * Identifies the repositories and CPU architecture. Two machines' images are comparable only if this value is equal.
@@ -145,8 +145,8 @@ export function originIn({ version }: OsRelease, reported: string | null): Image
 }
 
 /**
- * Whether a machine runs the desired OS image. In a rollback, that is any image other than the one being rolled back,
- * even one without a digest, provided that the machine reports which slot it booted.
+ * Whether a machine runs the desired OS image. During a rollback, any image except the rolled-back image is accepted,
+ * provided that the machine reports its boot slot.
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
@@ -194,7 +194,7 @@ export const osBreakText = (plan: Plan): string =>
 
 /** The highest data format levels that the muster releases in the inactive OS slots are known to support. */
 export const slotLevelsSchema = z.object({
-  /** The format level of the slot that a fallback or rollback would boot. */
+  /** The highest data format level that muster supports in the OS slot which a rollback would boot. */
   fallback: levelSchema,
   /** The format level of the recovery system, or null if there is no recovery system. */
   recovery: levelSchema.nullable(),
@@ -212,7 +212,7 @@ export interface OsFacts {
   /** The number of the rollout whose image is verified and in the inactive slot, or is already running. */
   readonly staged: number | null
   readonly isReversible: boolean
-  /** The format levels that muster in the inactive OS slots supports. Absent if the slots cannot be read. */
+  /** The data format levels that the muster binaries in the inactive OS slots support. Absent if unknown. */
   readonly levels?: SlotLevels
   /** The progress of the image download, updated in coarse steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
@@ -220,7 +220,7 @@ export interface OsFacts {
   readonly isOpen: boolean
   /** The number of the rollout step for which the node is drained and the new image is selected for the next boot. */
   readonly drained: number | null
-  /** The number of the rollout step whose image is selected for the next boot, even if a power cut causes that boot. */
+  /** The number of the rollout step whose OS image is selected for the next boot, or null if there is none. */
   readonly armed: number | null
   readonly armedVersion: string | null
   /** The number of the rollout step whose image is running in a trial boot, and has not been made permanent yet. */
@@ -277,10 +277,7 @@ export interface OsOrder {
   readonly window: string | null
   readonly step:
     | { readonly kind: 'wait' }
-    /**
-     * Uncordon the node and cancel any pending trial boot. Then download, verify and write the image to the inactive
-     * slot.
-     */
+    /** Download and verify the image, and write it to the inactive slot. Any cordon or pending trial boot is undone. */
     | { readonly kind: 'stage' }
     /** Only undo an unfinished rollout step: remove muster's cordon, and cancel the trial boot. */
     | { readonly kind: 'rest' }

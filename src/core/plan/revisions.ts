@@ -35,8 +35,8 @@ export function revisionsInUse(plan: Plan): Revision[] {
 }
 
 /**
- * Returns the settings revision that a node should run. A server that has not joined the datastore gets the newest, in
- * case the old settings are why it cannot join. Any other node keeps its revision until the rollout reaches it.
+ * Returns the settings revision that a node should run. A node keeps its revision until the rollout reaches it. A
+ * server that has not joined the datastore gets the newest revision, because the old settings may prevent its join.
  */
 export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
@@ -45,7 +45,7 @@ export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   return rollout.left.find(({ nodes }) => nodes.includes(node)) ?? rollout.before
 }
 
-/** Whether a node is assigned the newest settings. False for a server that still holds the lock to apply them. */
+/** Whether a node is assigned the newest settings. False for a server that is still applying them. */
 export function hasMoved(plan: Plan, node: NodeId): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null || rollout.moved.includes(node) || rollout.under.includes(node)) return true
@@ -127,7 +127,7 @@ export function isNewestInUse(plan: Plan): boolean {
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 
-/** Rejects skipping a minor version, and downgrading one, because the newer version may have migrated data. */
+/** Rejects skipping a minor version. Also rejects a minor downgrade, because the data may have been migrated. */
 function versionError(plan: Plan, wanted: string): string | null {
   const { distribution } = plan.settings
   if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`

@@ -9,10 +9,7 @@ import type { NodeState } from '../state.ts'
 import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
-/**
- * Whether a server has yet to roll back its OS after the datastore restore began. A member of the restored datastore
- * has already rolled back, even if a repeated rollback command has cleared it from `moved`.
- */
+/** Whether a server must still roll back its OS before it can join the restored datastore. */
 export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
   isToFollow(plan, id) && !plan.datastore.members.includes(id)
 
@@ -35,7 +32,7 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   // Check the booted image, because repeating the rollback command clears the list of machines that have rolled back.
   if (rolloutStep === null && !os.moved.includes(id))
     return facts !== null && bootsWantedImage(os, facts.booted)
-  // Keep Kubernetes stopped on the older OS image or an unknown one, because it may be unable to read the current data.
+  // Keep Kubernetes stopped if the OS image is older or unknown, because an older Kubernetes may not read the data.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
   // Disable Kubernetes before the reboot, or the older version would start at boot before muster can prevent that.
   return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)

@@ -23,7 +23,7 @@ export const settingsRolloutSchema = z.strictObject({
   maxUnavailable: z.number().int().min(1).max(64),
   /** The previous settings, which nodes run until a rollout reaches them. Null once the rollout is done. */
   before: revisionSchema.nullable(),
-  /** Further settings revisions that some nodes may run, because a rollout or a node's update was interrupted. */
+  /** The settings of interrupted rollouts, each with the nodes that may still be running those settings. */
   left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(LEFT_MAX + 1),
   /** The machines that have completed their rollout step. */
   moved: nodesSchema,

@@ -1,6 +1,7 @@
 /**
- * Chooses the settings for a server that joins k3s during a rollout. k3s crashes with "critical configuration value
- * mismatch between servers" if they differ from its join target's. After joining, the server gets the newest settings.
+ * Chooses the settings for a server that joins k3s during a rollout. The settings must match those of the server being
+ * joined, or k3s exits with "critical configuration value mismatch between servers". After joining, the new server gets
+ * the newest settings.
  */
 import type { NodeId } from '../base/ids.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'

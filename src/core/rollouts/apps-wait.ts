@@ -30,8 +30,8 @@ export interface Lacking {
 export interface AppsWait {
   readonly number: number
   /**
-   * The apps that the rollout does not wait for. `next` means whichever apps the next query finds unready. Null on a
-   * new leader that has not received its predecessor's list.
+   * The apps that the rollout ignores because they were already unready. `next` means that the next query fills the
+   * list. Null if a new leader has not received the list from the previous leader.
    */
   excused: readonly string[] | 'next' | null
   /** The current wait between two machines' updates. Null during an update, or if the rollout is stopped. */
@@ -44,8 +44,8 @@ export interface AppsWait {
     /** The apps and volumes that still lack replicas, or null until the first query is answered. */
     short: readonly string[] | null
     /**
-     * The volume replicas last seen being rebuilt. The rollout waits for them even while Kubernetes does not answer,
-     * because the rebuild's disk load may be the cause.
+     * The volume replicas that were last seen rebuilding. The rollout keeps waiting for them if the Kubernetes API
+     * stops responding, because the disk load of a rebuild can stall the API.
      */
     rebuilding: readonly string[]
   } | null
@@ -64,8 +64,8 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  // Share the apps that each rollout ignores, for a future leader. If a list is unknown or too long to send, that
-  // leader waits up to five minutes for those apps.
+  // Publish the apps that each rollout ignores, so that the list survives a leader change. A new leader without the
+  // list waits up to five minutes for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )
@@ -112,7 +112,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
   for (const [kind, wait] of state.appsWaits) {
     const { gap } = wait
     if (gap?.askedAt !== at) continue
-    // An OS rollback waits only for a limited time, because evicted pods may land on machines with the broken image.
+    // An OS rollback stops waiting for apps after a timeout, because the broken image may keep their pods unready.
     const isRollback = kind === 'image' && planOf(state)?.os?.isBack === true
     const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_OVERDUE_MS
     const isResumed = wait.excused === 'next' && gap.moved > 0

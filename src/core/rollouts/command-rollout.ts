@@ -1,4 +1,4 @@
-/** Schedules `muster run --all`. A machine that is off runs the command when it returns, and blocks no other. */
+/** Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns. */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -23,7 +23,7 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Choose the next machine as if no agent were upgrading its OS. The command waits for those agents below.
+  // Ignore running OS upgrades of agents when choosing the next machine. They are checked separately below.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null

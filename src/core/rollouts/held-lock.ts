@@ -33,8 +33,7 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A server that applied the settings before its daemon restarted can report success without asking for approval
-  // again.
+  // If the server already runs the new settings after a daemon restart, it reports success without a new approval.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)
@@ -44,7 +43,7 @@ export function tickHeldLock(step: Step): void {
 }
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
-  // Request nothing during a cluster shutdown, because the machine might then reboot instead of powering off.
+  // Do not ask for approval during a cluster shutdown, because the machine might reboot instead of powering off.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)

@@ -46,7 +46,7 @@ export function watchHolder(step: Step, plan: Plan): void {
 const othersWait = (step: Step, plan: Plan, holder: NodeId): boolean =>
   joinersReady(step, plan).some(({ id }) => id !== holder)
 
-/** Returns the lock's timeout. A working holder gets more time than an unreachable or blocked holder. */
+/** Returns the timeout for creating or joining the datastore. It is shorter for an unreachable or blocked server. */
 function patienceWith({ state, now }: Step, plan: Plan, act: DisruptionLock): number {
   const deadline = act.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
   if (!isReporting(state, act.node, now)) return deadline

@@ -26,7 +26,7 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-/** Starts the next step of the OS rollout. Always returns null, because this is the last entry in `PRIORITIES`. */
+/** Starts the next step of the OS rollout. Always returns null, because no lower-priority work has to wait. */
 export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
@@ -100,7 +100,8 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     // These machines may already run the image, after a fresh installation or a manual upgrade.
     unasked: waiting.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
-    // Also treat a fallback as an error, because a machine that stays unhealthy on its old image never sends a result.
+    // Treat a fallback to the old image as an error now, because the machine may never become healthy enough to report
+    // it.
     errorOf: (id) => {
       const reported = osReportOf(view, plan, id)
       const fallback = reported?.fallback ?? null
@@ -149,8 +150,7 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
-    // A healthy machine that is still test-booting an image from a cancelled upgrade keeps that image, so do not reboot
-    // it.
+    // Do not reboot a machine that is healthy in a trial boot, because it is about to make that OS image permanent.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'

@@ -28,7 +28,7 @@ export interface RolloutStrategy {
   readonly lacks: (id: NodeId) => string | null
   /** The agents that are being updated, and that the leader should now check for success or failure. */
   readonly under: readonly NodeId[]
-  /** The machines that may turn out to be up to date without a rollout step. */
+  /** The machines that are checked in case they are already up to date, and so need no rollout step. */
   readonly unasked: readonly NodeId[]
   readonly patienceMs: number
   readonly errorOf: (id: NodeId) => string | null

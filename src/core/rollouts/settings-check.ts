@@ -26,8 +26,8 @@ const DOWNGRADE_HINT =
   'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
 
 /**
- * Returns the version of the preinstalled binary, which machines would run if the version were removed from the
- * settings. Returns null if that is not requested, or if no machine still runs that binary and can report its version.
+ * Returns the version of the preinstalled binary if the new settings would switch back to that binary. Returns null
+ * otherwise, or if no machine reports that version.
  */
 function preinstalledVersion(
   { state }: StateAt,
@@ -55,8 +55,7 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
         hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
       }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
-    // If a server is unreachable, check the version that it was assigned, because it will run that version when it
-    // returns.
+    // For an unreachable server, check the version in its settings, which it will run when it comes back.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
     if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
@@ -66,8 +65,8 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
 
 /**
  * Rejects changes to flags that k3s accepts only at bootstrap. A new pod CIDR causes a crash loop, and enabling
- * encryption gives each server its own key, which makes Secrets unreadable. Reverting is allowed: to values that some
- * node still uses, or to the bootstrap values if a server is unhealthy.
+ * encryption gives each server its own key, which makes Secrets unreadable. A flag may be reverted to a value that a
+ * node still uses. If a server is unhealthy, a flag may also be reverted to its original value.
  */
 function bootstrapError(
   { state }: StateAt,

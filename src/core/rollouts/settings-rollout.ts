@@ -50,7 +50,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
-    // Healthy agents go before unhealthy agents, because they show best whether the change breaks something.
+    // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
     order: [...servers, ...agents.filter(works), ...agents.filter((id) => !works(id))],
     servers,
     lacks: (id) => {

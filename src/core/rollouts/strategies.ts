@@ -25,8 +25,7 @@ export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): Rollou
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const strategy = strategyOf(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
-  // Keep the timers while the disruption lock is held, because they also time the errors of a server that is joining
-  // etcd.
+  // Do not reset the timers while the lock is held, because they also measure how long an etcd join has been failing.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

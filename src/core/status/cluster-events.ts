@@ -50,7 +50,7 @@ const openEventSchema = z.object({
   key: z.string().max(256),
   id: z.string().max(256),
   since: z.string().max(64),
-  /** True if this machine had no leader when it raised the event, so the real cause may be its own lost connection. */
+  /** True if this machine saw no leader when it raised the event, which may mean that only this machine was offline. */
   isDoubtful: z.boolean(),
   /** The message to send when the condition ends. */
   about: z.string().max(256),
@@ -95,10 +95,7 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 const CLUSTER_WIDE =
   /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
-/**
- * Matches backup problems. Even as warnings they raise events, so that operators learn of them before they need a
- * backup.
- */
+/** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
 const DATA_AT_RISK =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
@@ -181,7 +178,7 @@ export function clusterEventsOf(
   }
 }
 
-/** Whether an exception in building the status may be hiding a problem, which must then not be reported as resolved. */
+/** Whether a problem may be missing from the status only because of an exception, and so may not be resolved. */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
@@ -235,22 +232,17 @@ const timeOf = (moment: string): number => new Date(moment).getTime()
 /** Truncates a time to the minute. Event IDs stay unique, because a reported condition lasts at least a minute. */
 const minuteOf = (since: string): string => since.slice(0, 16)
 
-/**
- * Returns the history index from which to resume reading after `muster recover`, which may have reused seen indexes.
- */
+/** Returns the history index to resume reading from. `muster recover` can move the index backwards. */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
-/**
- * Whether a leader is known, and this node has received the history up to that leader's term. The absence of the
- * problem `leader.none` would not prove this, because a starting node does not report that problem.
- */
+/** Whether this node knows a leader, and has received the history up to that leader's term. */
 const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
 
 /**
- * Whether the cluster really had no leader from `since`: the next leader took over much later than an election takes. A
- * machine that was merely disconnected finds the old leader, or a leader that was elected immediately.
+ * Whether the whole cluster lost its leader at `since`, as opposed to only this machine being disconnected. This is
+ * assumed if the history shows that the next leader was elected at least a minute later.
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
   const next = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
@@ -309,8 +301,8 @@ function isManualReplacement({ index, cause }: HistoryEntry, { history, before }
 const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
- * Detects afterwards that most servers were off at once, as in a power cut. Each server adds its unplanned reboot to
- * the history. Returns true for the entry with which a majority has done so shortly after an election.
+ * Detects that the cluster has recovered from a power cut. Returns true for the history entry at which a majority of
+ * servers has reported an unplanned reboot, if that entry closely follows an election.
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
@@ -409,7 +401,7 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
-      // The per-machine problem is absent while there is no quorum, because `leader.none` then lists the unreachable
+      // Without a quorum this lookup finds nothing, because one `leader.none` problem then covers all unreachable
       // servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null

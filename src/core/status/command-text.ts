@@ -24,10 +24,7 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
     : `; the manifests are the backup’s now: ${joinNames(names)}`
 }
 
-/**
- * Returns a warning if cancelling a restore clears the cluster's manifests. With k0s it does not: the restore is
- * retried.
- */
+/** Returns a warning if cancelling a restore clears the cluster's manifests, which never happens with k0s. */
 function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
   return '. The backup’s manifests may not match the data that is kept, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'

@@ -1,4 +1,4 @@
-/** Rebuilds the status of the last `muster run --all` from the history, because the plan drops it when it ends. */
+/** Reconstructs the status of the last finished `muster run --all` from the history, its only remaining record. */
 import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
 import { redactedText } from '../base/redact.ts'
@@ -50,7 +50,7 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   returned: NOT_RUN,
 }
 
-/** The types of history entries that show a later rollout, which the status then displays instead of the command. */
+/** The history entry types that indicate an OS or settings rollout. */
 const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',

@@ -224,8 +224,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // If only one machine is expected, it still spends `settleMs` looking for an existing cluster, so allow for that
-  // time.
+  // Extend the timeout by `settleMs` while the node waits for late machines or searches for an existing cluster.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {

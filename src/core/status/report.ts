@@ -39,14 +39,14 @@ const NO_OS = { slot: null, version: null, digest: null } as const
 
 /** What the host layer adds to the status. */
 export interface HostReport {
-  /** Problems of the state store and the network. The core already knows those of the mesh and distribution. */
+  /** The problems with the state store and the network. Mesh and Kubernetes problems are reported separately. */
   readonly problems: readonly HostProblem[]
   readonly onBug: OnBug
 }
 
 const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 
-/** Builds the status document. A part that throws gets a pessimistic default, such as unhealthy or degraded. */
+/** Builds the status document. If computing a field throws, the field gets a pessimistic value such as degraded. */
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
   const part = <T>(name: string, make: () => T, instead: T): T =>
     guarded(host.onBug, `status.${name}`, make, instead)

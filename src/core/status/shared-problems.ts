@@ -34,7 +34,7 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   tellAt: now,
 })
 
-/** The maximum number of peers whose problems are kept. A longer list would not be read. */
+/** The maximum number of peers whose problems are stored and shown in the status. */
 const OTHERS_MAX = 64
 const TEXT_MAX = 400
 
@@ -69,9 +69,7 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/**
- * Tells peers that their muster is too old for the cluster's data format, as they cannot parse the state that says so.
- */
+/** Notifies peers whose muster version is too old. They cannot detect this, as they cannot parse the cluster state. */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))

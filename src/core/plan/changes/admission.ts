@@ -32,8 +32,8 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
 }
 
 /**
- * Readmits, as an agent, a server that was removed as dead. After its second return it is no longer promoted
- * automatically, or a site that powers machines off every evening would replace its servers every night.
+ * Readmits, as an agent, a server that was removed as dead. A machine that returns twice is excluded from automatic
+ * promotion, so that machines which are switched off every night do not keep becoming servers.
  */
 function readmit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
   const { id, claim } = signed.record

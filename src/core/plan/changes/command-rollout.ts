@@ -19,7 +19,7 @@ type RunAll = Extract<Command, { verb: 'run-all' }>
 
 export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandFault | null {
   const { errand, voters } = plan
-  // Repeating the same command while the rollout waits for absent machines restarts it on all machines.
+  // The same command may be submitted again while no machine is running it. All machines then run it again.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {

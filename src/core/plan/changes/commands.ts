@@ -75,7 +75,7 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // Check the command's expiry against at least the latest history index, so that a lower index cannot allow a replay.
+  // Never use an index older than the latest history entry, so that an expired command cannot be replayed.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)
@@ -265,7 +265,7 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
       : 'if the machine was in the cluster before, run `muster reset` on it: it comes back as a new node',
   )
 
-/** Revokes a node. New nodes then need approval, because the machine could return with another key (rule 10). */
+/** Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10). */
 function revoke(
   crypto: Crypto,
   plan: Plan,
@@ -499,8 +499,7 @@ function rotate(
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
   const effect = (changes: Partial<Plan>): CommandEffect => ({ changes, node: null, name: 'rotated' })
-  // If the cluster runs only etcd, keep the servers' secret: etcd's CA is derived from it, and cannot change while etcd
-  // runs.
+  // Do not rotate the servers' secret in an etcd-only cluster, because etcd's CA is derived from that secret.
   if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())

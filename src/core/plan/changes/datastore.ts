@@ -112,7 +112,7 @@ export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan 
   }
 }
 
-/** Releases a disruption lock or rollout step that its machine gave up unused. The machine is scheduled again later. */
+/** Releases the lock or rollout step of a machine that postponed its update. The machine is retried later. */
 export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)

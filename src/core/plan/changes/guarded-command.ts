@@ -68,8 +68,8 @@ export function guardedCommandError(
 }
 
 /**
- * Refuses the lock to the leader, which cannot monitor its own reboot and must first transfer leadership. A sole server
- * is exempt, and keeps the lock through its reboot.
+ * Refuses to give the disruption lock to the leader, which must transfer leadership first so that another server can
+ * monitor the reboot. A single-server cluster is exempt.
  */
 export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
@@ -86,7 +86,7 @@ export function grantCommandLock(
   return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
 }
 
-/** Releases the command lock of an agent that leaves the cluster. This is safe, because agents are in no quorum. */
+/** Releases the disruption lock of an agent that leaves the cluster. This is safe, because agents do not vote. */
 export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 

@@ -31,8 +31,8 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
 }
 
 /**
- * Sets a new cluster's format level and initial settings. This is refused once an operator has run any command, because
- * the initial settings could undo that command.
+ * Sets a new cluster's format level and initial settings. Returns null once an operator has run any command, because
+ * the initial settings could overwrite the operator's changes.
  */
 export function beginAtLevel(
   plan: Plan,

@@ -21,7 +21,7 @@ import {
 import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
 import { resumedIfComplete } from './rollout.ts'
 
-/** More servers would make etcd slow. */
+/** The maximum number of servers. More servers would make etcd slow. */
 export const SERVERS_MAX = 7
 
 /** Makes an agent a server. The server joins the datastore later, under a separate disruption lock. */
@@ -76,8 +76,8 @@ const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null
 }
 
 /**
- * Records that etcd has removed a server. This is also allowed after the removal was cancelled too late, so that the
- * server can rejoin etcd, but only if no disruption lock has been granted since `attempt`.
+ * Records that a server was removed from etcd. If the removal was cancelled after etcd had applied it, it is still
+ * recorded so that the server can rejoin, provided that no newer disruption lock has been granted.
  */
 export function leaveDatastore(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const { act, acts, datastore } = plan
@@ -134,8 +134,8 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // When the list of former members is full, evict factory resets last: a machine erases itself only on seeing its
-  // entry.
+  // When the list of former members is full, keep the factory reset entries longest, because a machine erases its data
+  // only after it has seen its own entry.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -166,9 +166,7 @@ export const takenNames = (plan: Plan): Set<string> =>
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
-/**
- * Whether a member is probably the removed machine `left` after a reset: it has the same name plus a uniqueness suffix.
- */
+/** Whether a member's name is a removed machine's name plus a suffix, which suggests that it is the same machine. */
 export const wantsNameOf = (
   { id, name }: Member,
   left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,

@@ -60,7 +60,7 @@ export function steer(
 
 const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
-/** Returns the rollout that a command targets: the image rollout with `--os`, or else the one the status shows. */
+/** Selects the rollout that a `muster rollout` command applies to. `--os` always selects the OS rollout. */
 function targetKind(plan: Plan, named: Steering['kind']): RolloutKind {
   if (named === 'os') return 'image'
   if (plan.errand !== undefined) return 'command'

@@ -4,7 +4,7 @@ import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
-/** At most this many machines are checked for missing images, because each of them then pulls what it lacks. */
+/** The maximum number of machines checked per app. This limits how many machines pre-pull the app's images. */
 const CANDIDATES_MAX = 5
 
 export interface MissingImage {

@@ -5,7 +5,7 @@ import { type Entrance, ingressGroupsOf } from './ingress.ts'
 import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
-/** A first start or an update may take this long: images are pulled, and apps wait for each other. */
+/** The grace period for an app's first start or update, which allows for image pulls and slow dependencies. */
 export const START_MS = 10 * 60_000
 const WHY_MAX = 300
 
@@ -82,7 +82,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // Rank a Deployment's terminating pod low as a cause, because its replacement pod shows better why the app is down.
+    // Give a Deployment's terminating pod low priority, because the replacement pod better explains the outage.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null

@@ -21,13 +21,13 @@ import { fullName, keyOf } from './workloads.ts'
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
 /**
- * The most downtime that is inferred from pod timestamps when an app is first seen down. Clocks may differ, so this is
- * below DOWN_PATIENCE_MS, and a second check has to confirm the outage.
+ * Limits how far the start of an outage is backdated from pod timestamps. The limit is below DOWN_PATIENCE_MS, so that
+ * clock skew alone cannot trigger an alert.
  */
 const UNSEEN_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
 export const UP_PATIENCE_MS = 60_000
-/** Ended outages stay for this long, so that the other servers see the end. */
+/** How long a resolved outage stays in the list, so that the other servers learn that it is resolved. */
 const ENDED_KEPT_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
 const SEPARATE_EVENTS_MAX = 3
@@ -46,9 +46,7 @@ export type Outage = z.infer<typeof outageSchema>
 
 export interface OutageState {
   readonly outages: readonly Outage[]
-  /**
-   * The apps that are down but not reported yet. `unexcusedSince` excludes time that a startup or maintenance explains.
-   */
+  /** The apps that are down but not reported yet. `unexcusedSince` restarts during app startup and maintenance. */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
   readonly mending: ReadonlyMap<string, number>
@@ -61,7 +59,7 @@ export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   mending: new Map(),
 })
 
-/** Updates the outages. `isWhole` is false if the app list was truncated, which omits only apps that are up. */
+/** Updates the list of outages. `isWhole` is false if healthy apps were omitted to shorten the app list. */
 export function watchApps(
   before: OutageState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },

@@ -6,7 +6,7 @@ import type { StatusDocument } from '../status.ts'
 import { ingressGroupsOf } from './ingress.ts'
 import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 
-/** k3s installs Traefik and its load balancer within this time of its first start. */
+/** The time that k3s is given to install Traefik and its load balancer, before they are reported as missing. */
 const INSTALL_MS = 3 * 60_000
 const CLASSES_NAMED = 3
 
@@ -20,7 +20,7 @@ export function unansweredOf(
   const unserved = ingressGroupsOf(index).filter(
     ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
   )
-  // Skip Services of k3s' built-in load balancer: they lack an address while its DaemonSet is down, which is reported
+  // Skip Services that use the built-in load balancer of k3s, because a failure of its DaemonSet is reported
   // separately.
   const balanced = balancedByK3s(index)
   const unbalanced = index.read.services.filter(

@@ -30,13 +30,13 @@ export interface VolumeAge {
   /** The time of the volume's newest backup, or null if there is no backup yet. */
   readonly at: number | null
   readonly isLate: boolean
-  /** The server with the newest backup, or null if no machine other than the volume's own has it. */
+  /** Another server that stores the volume's newest backup, or null if no other machine has a copy. */
   readonly otherServer: string | null
   /** The time of the newest off-site backup that has both the volume and its app, or null if there is none. */
   readonly offSiteAt: number | null
 }
 
-/** The status lists this many of the volumes with the oldest backups. */
+/** The maximum number of volumes that the status lists. Volumes with the oldest backups come first. */
 const OLDEST_MAX = 8
 
 export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {

@@ -69,7 +69,7 @@ export interface AppNode {
   /** The container images on the node, each as a list of its names. */
   readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
-  /** When its kubelet last renewed its lease, by that machine's clock. */
+  /** When the Node's kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null
   /** The taint by which Kubernetes evicts the pods of a node that is not ready. */
   readonly taint: { readonly key: string; readonly addedAt: number } | null
@@ -110,7 +110,7 @@ export interface IngressClass {
   readonly isDefault: boolean
 }
 
-/** The machines on which pods and volumes are. Listing pods is expensive, so this is read only when it is needed. */
+/** Records which machine each pod and volume is on. It is read only on demand, because listing pods is expensive. */
 export interface Placement {
   readonly pods: readonly AppPod[]
   readonly nodes: readonly AppNode[]
@@ -147,10 +147,11 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
 }
 
 /**
- * A kubelet counts as alive only if it renewed its lease more than this long after its machine's last muster heartbeat.
+ * The minimum time between a machine's last muster heartbeat and a later kubelet lease renewal. Such a renewal shows
+ * that only the muster daemon is down.
  */
 const LEASE_GRACE_MS = 5_000
-/** A kubelet's lease counts as fresh for this long. The kubelet renews it every ten seconds. */
+/** The maximum age of a kubelet lease that still counts as fresh. The kubelet renews it every ten seconds. */
 const LEASE_FRESH_MS = 25_000
 
 /** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
@@ -163,7 +164,7 @@ export class WorkloadIndex {
   readonly working: readonly AppNode[]
   /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
   readonly hasSecondMachine: boolean
-  /** Every reachable server reports that the Ingress does not answer through it. */
+  /** True if the Ingress check fails on every reachable server. */
   readonly hasNoEntryPoint: boolean
   readonly #pods: ReadonlyMap<string, readonly AppPod[]>
   readonly #volumes: ReadonlyMap<string | null, Volume>
@@ -203,10 +204,7 @@ export class WorkloadIndex {
     return isReady && !isLeaving && !this.silent.has(machine ?? '')
   }
 
-  /**
-   * Counts a workload's ready pods directly, because its status is outdated while kube-controller-manager has no
-   * leader.
-   */
+  /** Counts a workload's ready pods from the pod list, because the workload's status can be stale after a failure. */
   readyOf(workload: Workload): number {
     if (this.read.placement === null) return workload.ready
     return this.podsOf(workload).filter((pod) => this.isServing(pod)).length
