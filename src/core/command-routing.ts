@@ -199,7 +199,7 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
   const { state } = step
   const plan = planOf(state)
   const waiting = state.commands.waiting.get(message.id)
-  // Only the node that was asked may answer, and that is always a server.
+  // Accept the answer only from the server to which the command was sent.
   if (plan === null || waiting === undefined || waiting.asked !== from || message.era !== plan.era) return
   state.commands.waiting.delete(message.id)
   const { ok, message: text, hint, later } = message
@@ -261,7 +261,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     return
   }
   if (isTooEarly(step, plan, ordered.command)) return
-  // Do not raise the format level while a change is pending, because that change may admit an older release.
+  // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
   const resolved = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
   if ('ok' in resolved) {

@@ -118,13 +118,13 @@ export type Event =
       readonly process: string
       readonly reboots: boolean
     }
-  /** A guarded command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
+  /** A `muster run` command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
   | { readonly kind: 'errand.wanted'; readonly attempt: number }
-  /** No guarded command on this machine needs the disruption lock numbered `attempt` any more. */
+  /** No `muster run` command on this machine needs the disruption lock numbered `attempt` any more. */
   | { readonly kind: 'errand.cancel'; readonly attempt: number }
   /** The result of a command in a rollout. `fault` is why it failed or cannot start, or null on success. */
   | { readonly kind: 'errand.verdict'; readonly attempt: number; readonly fault: string | null }
-  /** A guarded command exited without a reboot. `code` is its exit code, or null if that is unknown. */
+  /** A `muster run` command exited without a reboot. `code` is its exit code, or null if that is unknown. */
   | { readonly kind: 'errand.over'; readonly process: string; readonly code: number | null }
   /** `muster recover` asks which servers are left. `from` names the server whose datastore to keep. */
   | {
@@ -178,9 +178,9 @@ export type Effect =
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'silence'; readonly silence: KeptSilence }
-  /** Asks the host layer to report when a guarded command's process has exited. */
+  /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
-  /** The guarded command to run for a rollout, or null once this machine's rollout step is over. */
+  /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */
   | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }

@@ -112,8 +112,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // Leave the download from the file's URL to a peer with equal progress, if that peer is already downloading from
-  // there.
+  // Do not download from the file's URL if a peer with equal progress is already doing so.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)

@@ -63,9 +63,7 @@ function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
 }
 
-/**
- * Whether hardware IDs are stored in the main state file: if the cluster's format level allows it, or they already are.
- */
+/** Whether to store hardware IDs in the main state file: the format level allows it, or the file already has them. */
 const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
   hardware !== undefined || has(certified?.plan, 'state.hardware')
 

@@ -28,10 +28,7 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
   return false
 }
 
-/**
- * If this machine runs its recovery OS, tells the peers at once so that they do not count it as alive, and returns
- * true.
- */
+/** Tells the peers if this machine runs its recovery OS, so that they treat it as down. Returns whether it does. */
 export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
   state.sharedProblems.tellAt = now

@@ -361,7 +361,7 @@ function finish(step: Step): Effect[] {
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
-  // Schedule the pod checks again, because a single server may just have committed the start of its own rollout step.
+  // Schedule the pod checks again, because in a one-server cluster the calls above may have started a rollout step.
   tickServingOrder(step)
   giveHostOrders(step)
   tickManifests(step)

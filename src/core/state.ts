@@ -94,8 +94,8 @@ export const durableSchema = z.strictObject({
     .strictObject({ era: digestSchema, generation: countSchema, sealed: bytesSchema(512) })
     .nullable(),
   /**
-   * The disruption lock that this node gave up unused. It never restarts under that lock, even if approval arrives
-   * later.
+   * The last disruption lock that this node released unused. It is stored so that a late approval for that lock cannot
+   * trigger a restart.
    */
   declined: z.strictObject({ era: digestSchema, attempt: countSchema }).nullable(),
   /**
@@ -106,7 +106,7 @@ export const durableSchema = z.strictObject({
     .strictObject({ id: z.string().min(1).max(64), unguarded: countSchema.nullable() })
     .nullable()
     .default(null),
-  /** The decision about the last guarded command: it either has started (`began`) or will never start. */
+  /** Records whether the last `muster run` command was started (`began`) or permanently cancelled. */
   errand: z
     .strictObject({
       era: digestSchema,

@@ -25,7 +25,7 @@ interface SettingRow {
   /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
   /**
-   * What `config apply` does if the file omits this setting, instead of resetting it. `stays` keeps the current value.
+   * Exempts the setting from being reset when a `muster config apply` file omits it. `stays` always keeps the value.
    * `program` keeps it unless the operator allows the reset, which reverts k3s or k0s to the preinstalled binary.
    */
   readonly leftOut?: 'stays' | 'program'

@@ -121,7 +121,10 @@ export function tickBootstrap(step: Step): void {
   if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
-/** Bootstrap waits `settleMs` after each new machine appears, but with a quorum at most this many times as long. */
+/**
+ * Each newly found machine delays bootstrap by `settleMs`. Once there is a quorum, the total delay is limited to this
+ * multiple of `settleMs`.
+ */
 const SETTLE_TIMES = 6
 
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
@@ -133,7 +136,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
     founding.readySince = null
     return null
   }
-  // With `expect: 1` a machine still waits, because it may not have discovered an existing cluster yet.
+  // A cluster of one machine is not formed at once, because the machine may still discover an existing cluster.
   const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
   // The wait for late machines is limited, because anyone with the token can keep creating new identities.

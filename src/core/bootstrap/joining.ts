@@ -19,9 +19,7 @@ export interface JoiningState {
   refused: string
   /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
   readonly proven: Map<Digest, CertifiedGenesis>
-  /**
-   * The IDs of clusters that peers advertise but have not proven, each with the time until which it delays bootstrap.
-   */
+  /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
   readonly claimed: Map<Digest, Millis>
   trusted: number
   /** When this node first saw a machine that has datastore files but belongs to no cluster. */
@@ -69,7 +67,7 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node without a cluster asks again about a cluster that it once refused, because the reason may have gone away.
+  // A node without a cluster reconsiders a cluster that it refused to join, because the reason may no longer apply.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -127,6 +125,7 @@ function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): str
   const { state, now } = step
   const { pin, expect } = state.settings
   if (pin !== null) return pin === id ? null : 'the token is pinned to another cluster'
-  if (genesis.expect !== expect) return `it expects ${genesis.expect} machines, this node ${expect}`
+  if (genesis.expect !== expect)
+    return `it expects ${genesis.expect} machine${genesis.expect === 1 ? '' : 's'}, this node ${expect}`
   return visibleGeneses(state, now).some((other) => other !== id) ? 'two clusters are in sight' : null
 }

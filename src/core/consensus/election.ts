@@ -100,8 +100,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // Reset the agent's leader timeout to leave just enough time to reconnect. Agents hear from the leader only every few
-  // seconds, so the timeout could otherwise expire at once.
+  // Give this agent just enough time to reconnect before it considers the leader lost. The leader's last message may be
+  // several seconds old, so the timeout could otherwise expire at once.
   const timeoutMs = leaderSilentAfterMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
@@ -179,8 +179,8 @@ export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
 }
 
 /**
- * Sends a vote rejection with this node's term. A leader with a lower term gets this message too, because this node can
- * neither follow nor replace that leader until the leader learns of the higher term and steps down.
+ * Rejects a vote request, and includes this node's Raft term. The same message is sent to a leader with an outdated
+ * term, so that the leader steps down.
  */
 export function refuseVote(step: Step, to: NodeId, pre = false): void {
   const { state } = step
@@ -273,7 +273,7 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
     return id === state.id || (at !== undefined && now - at < LEADER_QUORUM_MS)
   })
 
-/** Returns the quorum shortfall that removing this voter would cause (rule 6), or null if removal is safe. */
+/** Checks that a quorum remains if this voter is removed (rule 6). Returns null if so, or else what is missing. */
 export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
   const living = livingVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => living.includes(voter))

@@ -51,7 +51,7 @@ export interface HeartbeatState {
   readonly backBy: Map<NodeId, Millis>
   /** Leader only: the plan index that each node last reported. */
   readonly indexes: Map<NodeId, number>
-  /** Leader only: which version of the leader's summary of all members each node has received. */
+  /** Leader only: the version of the member status table that each node has received. */
   readonly seen: Map<NodeId, number>
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
@@ -116,7 +116,7 @@ const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
-/** Whether a node sends messages but no heartbeats, which means that it is blocked or was removed. */
+/** Whether a node's status is stale because it sends other messages but no heartbeats, as a removed node does. */
 function hasStaleFacts(state: NodeState, id: NodeId): boolean {
   const { replication, heartbeats, heard } = state
   const { leadership } = replication

@@ -62,8 +62,8 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   leadership.isFirst = false
   const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
-  // Collect the configured settings that the cluster's initial state could not store, because it uses the oldest
-  // format.
+  // The genesis always uses the oldest format level. Collect the configured settings that it could not store, so that
+  // the first log entry can add them.
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )

@@ -33,7 +33,7 @@ export interface RecallState {
   until: Millis | null
   askAt: Millis
   readonly told: Set<NodeId>
-  /** The latest entry signed by each other voter, which that voter asks for when it restarts. */
+  /** The last log entry that each other server signed. A restarted server requests it to detect an outdated disk. */
   readonly entries: Map<NodeId, SignedEntry>
   readonly votes: Map<NodeId, SignedVote>
 }

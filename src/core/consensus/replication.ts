@@ -272,7 +272,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // This entry promotes this agent to a voter, so Raft's term check, which agents skip, must run now.
+  // Agents skip Raft's term check. Run the check now, because this entry promotes this agent to a voter.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)

@@ -42,7 +42,7 @@ export interface Leadership {
   queue: Cause['what'][]
   pending: PendingEntry | null
   /**
-   * The index of the last entry that the leader withdrew. It is never reused, because a peer may have signed the entry.
+   * The index of the last log entry that the leader withdrew. A peer may have signed it, so the index is not reused.
    */
   withdrawnIndex: number
   /** The signed history of voter changes, which proves who was entitled to elect this leader. */

@@ -32,8 +32,8 @@ export const isLeader = (state: NodeState): boolean => state.replication.leaders
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
 
 /**
- * Whether this node may reconfigure its local services. A node that is blocked from the cluster may not, unless it was
- * removed or its disk is outdated, because its services must then be stopped.
+ * Whether muster may reconfigure this machine's services. It leaves them untouched while the node is blocked from the
+ * cluster. The exceptions are a removed node and a node with an outdated disk, whose services must be stopped.
  */
 export const mayGiveHostOrders = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined

@@ -51,7 +51,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   // While etcd elects a leader, none of its members is healthy.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
   if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
-  // Leave this machine out of the list if its own etcd member responds, because it is then only missing a quorum.
+  // Do not list this machine as down if its etcd member responds. That member is unhealthy only for lack of a quorum.
   const others = down.filter((id) => id !== state.id || !state.distribution.voter)
   const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'
@@ -59,7 +59,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
     {
       code: 'datastore-lost',
       severity: 'error',
-      message: `the datastore has no quorum: ${needed} of its ${members.length} members are needed, but ${names.join(', ')} ${are} not answer`,
+      message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${needed} of its ${members.length} members are`} needed, but ${names.join(', ')} ${are} not answer`,
       hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]

@@ -149,7 +149,7 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
  */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // Data on disk with the newest settings also counts as joined, because `voter` is briefly false during a restart.
+  // `voter` is briefly false during a restart, so a server with data and the newest settings also counts as joined.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }

@@ -44,7 +44,7 @@ export const startManifests = (now: Millis): ManifestState => ({
   orderedUntil: now,
 })
 
-/** Lease renewals reach the host layer at most this often, because the leader's own lease is renewed on every event. */
+/** The minimum interval between reports of a renewed manifest lease. The leader would otherwise report every event. */
 const RENEWAL_MIN_MS = 1_000
 
 export function tickManifests(step: Step): void {
@@ -97,7 +97,7 @@ function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
   return lease
 }
 
-/** Whether this server may apply manifests. It must be a datastore member, so no server may during a restore. */
+/** Whether this server may apply manifests. Only datastore members may, and there are none during a restore. */
 const mayApply = (state: NodeState, plan: Plan): boolean =>
   plan.datastore.members.includes(state.id) &&
   !isDistributionHeldBack(state, plan) &&

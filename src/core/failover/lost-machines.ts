@@ -41,7 +41,8 @@ interface Suspect {
 
 export interface FailoverState {
   /**
-   * The previous leader. Its downtime counts from before the election, because this node was getting its heartbeats.
+   * The previous leader. This node received its heartbeats, and so can count its downtime from before the election. For
+   * other machines, a new leader starts counting at the election.
    */
   formerLeader: NodeId | null
   /** When the mesh's path to a peer stopped being direct. */

@@ -119,8 +119,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
   const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
-  // Discard the stored secret if the recovered cluster never learned of the token rotation that created it, because the
-  // next rotation will reuse the same number for a different secret.
+  // Discard the stored secret if `muster recover` lost the token rotation that created it. The next rotation will have
+  // the same number, so the old secret would be mistaken for the new one.
   const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
   persist(step, {
     eras: [...durable.eras, era],

@@ -49,7 +49,7 @@ export const generationStartSchema = z.strictObject({
   survivors: z.array(nodeIdSchema).min(1).max(7),
   /** The servers that can rebuild the datastore, best first. Empty if no rebuild is needed. */
   sources: z.array(nodeIdSchema).max(7),
-  /** The counter for the next VPN address. It is above every address that a surviving server knows to be in use. */
+  /** The counter for the next mesh address. It skips every address that the surviving servers know to be in use. */
   nextAddress: countSchema,
   by: z.strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() }),
   /** When the generation was proposed, as Unix time in milliseconds. */
@@ -66,7 +66,7 @@ export type ClusterGeneration = z.infer<typeof generationSchema>
 
 export const generationStatement = (id: Digest): Statement => statement('era', id)
 
-/** Returns how many mesh addresses to skip, because the lost servers may have assigned them unnoticed (rule 5). */
+/** Returns how many mesh addresses `muster recover` skips, because the lost servers may have assigned them (rule 5). */
 export function addressGap({ settings }: Plan, nextAddress: number): number {
   if (settings.vpnMode === 'none') return settings.maxNodes
   const left = Math.max(0, addressCapacity(settings.vpnCidr) - nextAddress)

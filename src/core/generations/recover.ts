@@ -250,7 +250,7 @@ function propose(
   if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
     return {
       message: 'no server that answers has datastore data on its disk',
-      hint: 'bring back a server that has the data, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
+      hint: 'bring back a server that has the data, or restore its disk. If neither is possible, run `muster reset` on all machines to start a new cluster',
     }
   }
   const [source] = chosen === undefined ? sources : [chosen]
@@ -275,7 +275,7 @@ function propose(
   return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
 }
 
-/** The conditions that stop a server from voting, but do not exclude it from a new cluster generation. */
+/** The problems that stop a server from voting, but still let it take part in `muster recover`. */
 const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /**
@@ -347,7 +347,7 @@ function recoverError(
       hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
     }
   }
-  // `recalling` counts as able to vote, because it is only the short startup check that a server's disk is up to date.
+  // Count a `recalling` server as able to vote, because it is only briefly checking its disk after a restart.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
@@ -389,7 +389,7 @@ function proposalOf(
   ]
   if (dropped.length > 0)
     consequences.push(
-      `${dropped.join(', ')} leave the cluster: with \`muster reset\` they join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
+      `${dropped.join(', ')} will leave the cluster: after \`muster reset\`, dropped servers can join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
     )
   if (first !== undefined)
     consequences.push(
@@ -399,7 +399,7 @@ function proposalOf(
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   if (others.length > 0)
     consequences.push(
-      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; they join again`,
+      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; ${others.length === 1 ? 'that server then rejoins' : 'those servers then rejoin'} the datastore`,
     )
   return {
     id,

@@ -30,7 +30,7 @@ interface OlderSession {
 
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 
-/** How many gossip updates from a superseded daemon process prove a clone. A single one may just have been delayed. */
+/** A peer counts as cloned after this many gossip updates from its old daemon process. One may merely be delayed. */
 const PROOF_RECORDS = 2
 const OTHERS_MAX = 64
 
@@ -87,7 +87,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   setBounded(others, record.id, rival, OTHERS_MAX)
   if (times < PROOF_RECORDS) return
   if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
-  // Send the clone's gossip record to the other machine with the same ID, which thereby learns the clone's addresses.
+  // Two machines share this ID. Send the newer one's gossip record to the older one, so that it can find its clone.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
 

@@ -321,9 +321,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   return true
 }
 
-/**
- * Gossips with a peer that seems to have restarted. If a clone of the peer started instead, the peer thereby finds out.
- */
+/** Gossips with a peer that seems to have restarted, so that the peer can detect if a clone of it started instead. */
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step
   const { gossip, links } = state
@@ -335,7 +333,7 @@ function checkForClone(step: Step, id: NodeId): void {
   if (!isAsked) sendDigest(step, id, true)
 }
 
-/** Whether this node renewed its gossip record so recently that a newly seen machine needs no further renewal. */
+/** Whether this node announced itself by gossip so recently that it need not do so again for a new machine. */
 function isRenewedLately({ state, now }: Step): boolean {
   const own = state.gossip.records.get(state.id)
   return own !== undefined && now - own.advancedAt < RECORD_RENEW_MS

@@ -23,7 +23,7 @@ export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostPr
     {
       code: NO_REBOOT,
       severity: 'warning',
-      message: `the command has ended, and other disruptive operations wait for ${name} to reboot`,
+      message: `the command has ended, but the expected reboot has not happened; other disruptive operations wait for ${name} to reboot`,
       hint: rebootHint(name, ended.attempt),
     },
   ]

@@ -63,7 +63,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
       step,
       asked.request,
       no(
-        `lock ${act.attempt} belongs to another command on this node`,
+        `disruption lock ${act.attempt} belongs to another command on this node`,
         'run the command again to request a new disruption lock',
       ),
     )
@@ -192,7 +192,7 @@ function noPermitReason(state: NodeState): string {
     return 'this machine must first cancel the pending boot into another OS image'
   const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
-  return `a majority of the servers must permit the command; no permit yet from ${names.join(', ')}`
+  return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {

@@ -28,7 +28,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   verdict: null,
 })
 
-/** The persisted decision that a guarded command has started, or will never start. */
+/** The persisted decision that a `muster run` command has started, or will never start. */
 export type GuardedCommandDecision = NonNullable<Durable['errand']>
 
 export function guardedCommandDecision(

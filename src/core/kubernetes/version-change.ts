@@ -25,7 +25,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
       hint: `keep the newer version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
-  const now = current.version ?? running[0] ?? 'the one that runs'
+  const now = current.version ?? running[0] ?? 'the running version'
   if (artefacts.length > 0) {
     const isChanged = ({ arch, sha256 }: Program['artefacts'][number]): boolean =>
       !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
@@ -37,7 +37,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
   }
   if (current.version === null && current.artefacts.length === 0) return null
   return {
-    fault: `without distribution.version and distribution.download each machine runs the binary that it came with, which may be older than ${now}`,
+    fault: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${now}`,
     hint: `keep these keys; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
   }
 }

@@ -82,7 +82,8 @@ function delayedReplacement(plan: Plan, names: string): HostProblem[] {
   const delayMs = replaceDelayMs(plan)
   if (delayMs <= plan.settings.replaceAfterMs) return []
   const minutes = Math.round(delayMs / 60_000)
-  const text = minutes < 120 ? `${minutes} minutes` : `${Math.round(minutes / 60)} hours`
+  const text =
+    minutes < 120 ? `${minutes} minute${minutes === 1 ? '' : 's'}` : `${Math.round(minutes / 60)} hours`
   return [
     {
       code: 'server.waited-for',
@@ -106,7 +107,7 @@ const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesO
 function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.act !== null) return []
-  // A single server needs two spare agents, because automatic promotion never stops at two servers.
+  // Growing from one server needs two spare agents, because muster promotes in pairs to keep the server count odd.
   const { members, settings } = plan
   const isAlone =
     servers.length === 1 && members.length > 2 && serverTarget(settings.servers, members.length) > 1
@@ -184,7 +185,7 @@ const unreachableHolder = (
 const breakLockHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
-/** Returns when the lock was acquired: the leader's timestamp, or when this node first saw the lock if earlier. */
+/** Returns when the disruption lock was taken: the earlier of the leader's timestamp and this node's first sighting. */
 export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act } = plan
   if (act === null) return null

@@ -197,7 +197,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
-/** Returns the change that records that etcd dropped a server, after a delay that rules out outdated reports. */
+/** Returns a plan change that records that etcd has removed a server. Waits first, in case the report is outdated. */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
   if (first === undefined) return null
@@ -242,7 +242,7 @@ const servers = (plan: Plan): Member[] => plan.members.filter(({ role }) => role
 const target = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
 const isMoreThanWanted = (plan: Plan): boolean => servers(plan).length > target(plan)
 
-/** Whether to promote another agent. An odd number of servers grows only if two spare agents are available. */
+/** Whether to promote another agent. To keep the server count odd, promotion starts only with two spare agents. */
 function wantsAnother(plan: Plan, spares: number): boolean {
   const count = servers(plan).length
   return count < target(plan) && spares >= (count % 2 === 1 ? 2 : 1)
@@ -381,8 +381,8 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // Trust the server's absence from etcd's member list only if it was listed before, or after a delay, because an
-  // outdated list may simply predate the server's join.
+  // An outdated etcd member list may predate the server's join. A missing server therefore counts as removed only if an
+  // earlier list included it, or after a delay.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })

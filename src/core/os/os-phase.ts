@@ -195,7 +195,7 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
   if (isUnwanted) return ROLLOUT_ABORTED_REASON
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
-  return `not healthy ${minutes} minutes after its boot: ${healthError(state, plan)}`
+  return `not healthy ${minutes} minute${minutes === 1 ? '' : 's'} after its boot: ${healthError(state, plan)}`
 }
 
 export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this machine went down for it'

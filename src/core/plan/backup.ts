@@ -51,7 +51,7 @@ export function backupError(plan: Plan, node: NodeId): { fault: string; hint: st
     return { fault: 'this cluster has no datastore', hint: 'there is nothing to restore' }
   if (settings.k3s?.external === true)
     return {
-      fault: 'the datastore is outside the cluster',
+      fault: 'the cluster uses an external datastore',
       hint: 'restore the external datastore with its own tools',
     }
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan) || plan.os?.restore != null)

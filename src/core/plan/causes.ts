@@ -119,9 +119,9 @@ const causeKinds = [
     number: countSchema,
     reason: z.string().min(1).max(400),
   }),
-  // The result of a guarded command (changes/guarded-command.ts).
+  // The result of a `muster run` command (changes/guarded-command.ts).
   z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
-  // Command rollouts (changes/command-rollout.ts). An `errand` is a guarded command.
+  // Rollouts of `muster run --all` (changes/command-rollout.ts). `errand` runs the command on one node.
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('errand-halt'),

@@ -13,7 +13,7 @@ export function authorityError(
     if (isServer(plan, origin)) return null
     const servers = plan.voters.map((voter) => nameOf(plan, voter)).join(', ')
     return {
-      message: 'the command was not given on a server',
+      message: 'the command is unsigned, and was not run on a server',
       hint: `run the command on a server (${servers}), or sign it with an operator key`,
     }
   }

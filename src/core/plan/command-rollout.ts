@@ -21,7 +21,7 @@ export const guardedCommandSchema = z.strictObject({
       error: `the command has more than ${WORDS_MAX} characters`,
     })
     .refine((words) => words[0] !== '' && !words.some((word) => word.includes('\0')), {
-      error: 'this is not a command',
+      error: 'the command is empty or contains a NUL character',
     }),
   /** True if the command reboots the machine, and so counts as complete only after the reboot. */
   reboots: z.boolean(),

@@ -63,7 +63,7 @@ const lockSchema = z.discriminatedUnion('kind', [
     /** The lock's number, which is unique within a cluster generation. */
     attempt: countSchema,
   }),
-  /** The lock for a guarded command, which may take its node down (changes/guarded-command.ts). */
+  /** The disruption lock for a `muster run` command, which may take its node down (changes/guarded-command.ts). */
   z.strictObject({
     kind: z.literal('run'),
     node: nodeIdSchema,

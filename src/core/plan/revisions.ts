@@ -92,7 +92,7 @@ export function kubernetesChangeError(
   if (remains !== null) return 'the datastore is being rebuilt'
   if (clusterId === null) return null
   if (settings.external !== current.external)
-    return 'the datastore cannot be moved to or from an external one'
+    return 'an existing cluster cannot switch between an embedded and an external datastore'
   const tooFew = restartError(plan)
   if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
     return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`

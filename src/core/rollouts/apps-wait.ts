@@ -134,7 +134,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
   if (!isLeader(state)) return state.heartbeats.view.apps ?? null
   const gap = state.appsWaits.get(kind)?.gap ?? null
   if (gap === null || gap.short?.length === 0) return null
-  if (gap.short === null) return 'Kubernetes to say how the apps are'
+  if (gap.short === null) return 'Kubernetes to report the status of the apps'
   return `all replicas of ${joinNames(gap.short)}`
 }
 

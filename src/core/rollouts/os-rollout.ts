@@ -63,13 +63,15 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
   const without = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
   if (without > 0)
-    notes.push(`${without} of ${members.length} machines have no A/B slots, and are not upgraded`)
+    notes.push(
+      `${without} of ${members.length} machines ${without === 1 ? 'has' : 'have'} no A/B slots, and will not be upgraded`,
+    )
   const isWell = (id: NodeId): boolean => isReady(view, plan, id)
   if (act !== null)
     notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
   else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
     const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
-    notes.push(`no server reboots as long as this is not healthy: ${unwell.join(', ') || 'the datastore'}`)
+    notes.push(`no server reboots until the following are healthy: ${unwell.join(', ') || 'the datastore'}`)
   }
   return notes.length === 0 ? 'nothing stands in the way of the upgrade' : notes.join('; ').slice(0, 512)
 }

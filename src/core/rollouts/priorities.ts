@@ -34,7 +34,7 @@ const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   serversChange,
   // Add missing servers to the datastore before taking any server down.
   proposeJoiner,
-  // Guarded commands come before rollouts, because an operator is waiting for them.
+  // `muster run` commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
   // Roll out settings before OS images, because a new image may change the Kubernetes version that the settings assume.

@@ -40,7 +40,7 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: s
   if (plan.settings.distribution === 'k0s')
     return {
       fault: 'with k0s, a rollback cannot restore the datastore’s snapshot',
-      hint: 'roll back without the snapshot, with --keep-datastore; `muster snapshot restore` restores only the datastore',
+      hint: 'add --keep-datastore to roll back only the OS. To restore the datastore separately, use `muster snapshot restore`',
     }
   if (holder !== null && !isAlive(state, holder, now))
     return {

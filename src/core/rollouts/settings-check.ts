@@ -21,9 +21,9 @@ export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSet
 }
 
 const SKIPPED_VERSION_HINT =
-  'upgrade to the version in between first; `muster status` shows what each machine runs'
+  'upgrade to the intermediate version first; `muster status` shows what each machine runs'
 const DOWNGRADE_HINT =
-  'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
+  'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix the error that `muster rollout status` shows, then run `muster rollout resume`. You can also try another patch release of the newer version'
 
 /**
  * Returns the version of the preinstalled binary if the new settings would switch back to that binary. Returns null

@@ -56,7 +56,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     lacks: (id) => {
       if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'
       return isLeader(state) && reportOf(id)?.prepared !== number
-        ? 'is downloading what the new settings need'
+        ? 'is downloading the files for the new settings'
         : null
     },
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.

@@ -11,8 +11,8 @@ export interface ServingOrder {
   readonly change: string
   readonly phase: 'before' | 'after'
   /**
-   * True for a new OS image. Other changes may be repairs, so they proceed even if the check results from before the
-   * change are unknown or cannot be saved.
+   * True if the change is an OS upgrade, which requires saved check results from before the change. Other changes
+   * proceed without those results, because they may be repairs.
    */
   readonly isTrial: boolean
   /** The revision of the Kubernetes settings to check. Check results for another revision are ignored. */

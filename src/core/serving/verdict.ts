@@ -17,7 +17,7 @@ export const isWaived = (annotation: string, check: Check): boolean =>
     .split(/[\s,]+/)
     .some((word) => word === check || word === 'all' || (word === 'pod' && POD_CHECKS.includes(check)))
 
-/** `skipped`: the check does not apply. `unknown`: it applies or may apply, but has no result. */
+/** The result of a check. `skipped` means that it does not apply, and `unknown` that no result could be obtained. */
 const outcomeSchema = z.object({
   state: z.enum(['passed', 'failed', 'skipped', 'unknown']),
   reason: z.string(),

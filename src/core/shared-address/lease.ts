@@ -39,7 +39,7 @@ const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
 
 /** The lowest priority for holding the virtual IP, for a server that is about to go down. */
 const GOES_DOWN = 0
-/** The priority for holding the virtual IP of a server that is up but unhealthy. Its apps may still respond. */
+/** The medium priority for holding the virtual IP, for an unhealthy server whose apps may still respond. */
 const IS_UP = 1
 const IS_HEALTHY = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
@@ -69,7 +69,9 @@ export interface AddressState {
   void: Millis
   /** The earliest time for the next lease request. Renewals are exempt. */
   askAt: Millis
-  /** The number of the unconfirmed request to remove the virtual IP from this machine, or null if there is none. */
+  /**
+   * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
+   */
   dropping: number | null
   /** When Kubernetes or etcd on this machine was last healthy. */
   wellAt: Millis | null
@@ -315,7 +317,7 @@ function answerTo(
   return 'granted'
 }
 
-/** Whether to withdraw this server's vote for itself in favour of a better server, before it has the lease. */
+/** Whether this server should abandon its pending request for the virtual IP in favour of a higher-priority server. */
 function yieldsTo({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
   const { promise, heldUntil, dropping, askedAs } = address
   const isBefore = fitness === askedAs ? from < id : fitness > askedAs
@@ -372,7 +374,8 @@ const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
 /**
- * For this long after a server held the virtual IP, a reply from that IP may come from that server, and is no conflict.
+ * For this long after a server held the virtual IP, a reply from that IP is not treated as an address conflict, because
+ * the reply may come from that server.
  */
 const RECENTLY_HELD_MS = 60_000
 

@@ -80,13 +80,13 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // Do not power off just because a peer does: each server first makes sure that the others know of the shutdown.
+  // Do not copy a peer's `off` stage, because a server must tell the others of the shutdown before it powers off.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
-  // Accept an earlier deadline only from a new shutdown request, because each forwarded copy of a known request has a
-  // slightly earlier deadline.
+  // Only a new shutdown request may shorten the deadline. Forwarding a request shortens its deadline slightly, so
+  // accepting forwarded copies would shrink the deadline again and again.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
   return {
     ...record,

@@ -284,7 +284,7 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
   const halted = [status.rollout, status.beside].find((rollout) => rollout?.state === 'halted')
   const why = halted?.reason == null ? '' : ` (${halted.reason})`
   const hint =
-    '`muster rollout status` says why; `muster rollout resume` continues it, `muster rollout abort` ends it'
+    'run `muster rollout status` to see the cause. Then continue with `muster rollout resume`, or cancel with `muster rollout abort`'
   return [{ ...common, event: 'rollout.halted', severity: 'error', message: `${text}${why}`, hint }]
 }
 

@@ -114,7 +114,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
-      hint: 'both clusters keep running; choose one to keep, run `muster reset` on the machines of the other cluster, and give them the token that `muster token pin` prints here',
+      hint: 'both clusters keep running. To keep this cluster, run `muster reset` on the machines of the other cluster. Then give those machines the token that `muster token pin` prints here',
     })
   }
   problems.push(...generationProblems(state, now))
@@ -173,7 +173,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.expect-differs',
       severity: 'error',
-      message: `this node expects ${expect} machines, but ${list}`,
+      message: `this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${list}`,
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
   }
@@ -185,7 +185,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.datastore-found',
       severity: 'error',
-      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the others form a cluster without that data'}`,
+      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
       hint: `${asideText(state, 'there')}; if its cluster still runs, restore its state directory instead`,
     })
   }
@@ -207,7 +207,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'genesis.not-given',
       severity: 'warning',
-      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms it: this node does not wait for that cluster`,
+      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster`,
       hint: 'if that cluster exists, allow TCP between its machines and this one; if not, check who has the token',
     })
   }
@@ -234,7 +234,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.unanswered',
         severity: 'warning',
         message: 'enough machines were found to form the cluster, but too few of them respond',
-        hint: 'check that TCP passes in both directions between all machines, and that none of them is blocked (`muster status` there)',
+        hint: 'check that firewalls allow TCP in both directions between all machines. Then run `muster status` on each machine to look for problems',
       }
     case 'held':
       // Add no warning if this machine's own problems prevent bootstrap, because the status already lists them.
@@ -250,14 +250,14 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.machines-missing',
         severity: 'warning',
         message: `this machine is still waiting for ${text}`,
-        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If multicast does not pass between the machines, list one of them under `muster.discovery.peers`; if all are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
+        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {
         code: 'genesis.not-given',
         severity: 'warning',
         message: 'a cluster with this token exists, but has not admitted this machine',
-        hint: 'check that TCP passes in both directions between this machine and those of the cluster, and that the cluster was formed with this token’s `expect`',
+        hint: 'check that firewalls allow TCP in both directions between this machine and the cluster. Also check that both use the same expected number of machines (`expect`)',
       }
     case 'pin':
       return {
@@ -300,7 +300,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
       message:
         silent.length === 0 || isShort
           ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} unreachable`,
+          : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
         ? `everything keeps running${silent.length === 0 ? '' : reconnectHint}`
         : `power on or reconnect the unreachable servers: only they can admit this node${olderMusterHint(plan)}`,
@@ -312,7 +312,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
         code: `node.silent.${member.name}`,
         severity: 'warning',
         message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
-        hint: `check the machine’s power and network; it rejoins automatically. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
+        hint: `check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure \`muster.discovery\` on all machines${olderMusterHint(plan)}`,
       })
     }
   }
@@ -330,7 +330,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
       code: 'mesh.unreachable',
       severity: 'warning',
       message: `no mesh path to ${unreachable.map((id) => memberOf(plan, id)?.name ?? id).join(', ')}`,
-      hint: `check that UDP passes between the machines (${unreachable
+      hint: `check that firewalls allow UDP between the machines (${unreachable
         .flatMap((id) => recordOf(state, id)?.endpoints[0] ?? [])
         .join(', ')})`,
     })
@@ -381,7 +381,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
   const { expect, pin } = state.settings
   if (pin !== null) return { key: 'pin', text: `cluster ${pin.slice(0, 12)}, which the token is pinned to` }
   if (visibleGeneses(state, now).length > 0)
-    return { key: 'genesis', text: 'the cluster that was found to let this node in' }
+    return { key: 'genesis', text: 'the discovered cluster to admit this node' }
   const eligible = eligibleFounders(state, now)
   if (eligible.length > 0 && eligible.every(({ claim }) => claim.serverPreference === 'never')) {
     return { key: 'servers', text: 'a machine that may be a server: all that were found have `role: agent`' }

@@ -74,7 +74,7 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   if (!isAlive(view.state, id, view.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is unreachable'
   if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now))
-    return 'has ended the command, and has to reboot'
+    return 'has finished the command, and has to reboot'
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
   return isReady(view, plan, id)
     ? `${does}, and has to be healthy afterwards`

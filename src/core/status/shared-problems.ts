@@ -75,8 +75,8 @@ function notifyOutdatedPeers(step: Step): void {
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
   const problem = {
     code: 'release.below-level',
-    message: `the cluster has format level ${levelOf(planOf(state))}, and the muster on the reporting machine is too old for that level`,
-    hint: 'update muster on the machine that reports this problem, or boot its newer system',
+    message: `the cluster has format level ${levelOf(planOf(state))}, but the muster version on the machine that shows this message is too old for that level`,
+    hint: 'update muster on the machine that shows this message, or boot that machine’s newer OS image',
   }
   sendAll(step, older, { kind: 'trouble', problem })
 }

@@ -264,7 +264,7 @@ describe('a command under an act', () => {
     const { stage, leader } = await three()
     const first = askFor(stage, leader)
     expect(first).toMatchObject({ ok: false, later: true })
-    expect(first.message).toContain('hands over')
+    expect(first.message).toContain('must transfer leadership')
     stage.until(() =>
       stage.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
     )
@@ -304,7 +304,7 @@ describe('a command under an act', () => {
     expect(askFor(stage, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = stage.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
     if (agent === undefined) throw new Error('no agent')
-    expect(askFor(stage, agent).message).toMatch(/not given on a server/)
+    expect(askFor(stage, agent).message).toMatch(/not run on a server/)
   })
 
   test('of a person’s act ends by a person’s word, and by no time', async () => {

@@ -150,7 +150,7 @@ describe('a problem', () => {
     stage.switchOn(stage.actor(1))
     stage.pass(DISCOVERY_MS + 10_000)
     const { hint } = problem(stage, stage.actor(0), 'founding.unanswered')
-    expect(hint).toContain('TCP passes in both directions')
+    expect(hint).toContain('allow TCP in both directions')
   })
 
   test('of a cluster in sight that gives no genesis is told, and goes when it does', async () => {

@@ -61,7 +61,7 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   if (!verifyRecord(crypto, signed)) return 'its record is not signed by it'
   if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
   if (plan.members.length >= plan.settings.maxNodes)
-    return `the cluster already has its maximum of ${plan.settings.maxNodes} nodes`
+    return `the cluster already has its maximum of ${plan.settings.maxNodes} node${plan.settings.maxNodes === 1 ? '' : 's'}`
   const isFull =
     plan.settings.vpnMode === 'wireguard' && plan.nextAddress > addressCapacity(plan.settings.vpnCidr)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null

@@ -94,7 +94,7 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
     return refusal('this command was already carried out', 'see `muster history`')
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
     return refusal(
-      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, and the index is now ${at}`,
+      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, but the current index is ${at}`,
       'check `muster status`, then repeat the command',
     )
   }
@@ -226,7 +226,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const { act } = plan
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
-    `lock ${act?.attempt} is held: ${holder} has to ${lockWord(act?.kind ?? '')}`,
+    `lock ${act?.attempt} is held: another operation (${lockWord(act?.kind ?? '')}) is in progress on ${holder}`,
     `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act?.attempt}\``,
     true,
   )
@@ -261,8 +261,8 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
   refusal(
     `${signed.record.claim.name} cannot be admitted: ${error}`,
     isTooOld(plan, signed)
-      ? 'update muster there first'
-      : 'if the machine was in the cluster before, run `muster reset` on it: it comes back as a new node',
+      ? 'update muster on that machine first'
+      : 'if the machine was in the cluster before, run `muster reset` on the machine so that it joins as a new node',
   )
 
 /** Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10). */
@@ -445,17 +445,17 @@ function configure(
     )
   if (writtenKeys(settings).length > KEYS_MAX)
     return refusal(
-      `a cluster can have at most ${KEYS_MAX} keys of operators and readers`,
+      `a cluster can have at most ${KEYS_MAX} operator and reader keys in total`,
       'remove an existing key first',
     )
   if (settings.maxNodes < plan.members.length)
     return refusal(
-      `the cluster already has ${plan.members.length} nodes`,
+      `max_nodes is too low: the cluster already has ${plan.members.length} nodes`,
       'remove some nodes, or set a larger max_nodes',
     )
   if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0)
     return refusal(
-      'cannot open admission: a revoked node still has the token, and could rejoin with a new identity',
+      'cannot admit nodes without approval: a revoked node still has the token, and could rejoin with a new identity',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)

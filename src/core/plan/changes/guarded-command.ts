@@ -73,7 +73,7 @@ export function guardedCommandError(
  */
 export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
-    ? waitError(`${nameOf(plan, node)} is the leader, and hands over leadership first`)
+    ? waitError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
     : null
 
 /** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */

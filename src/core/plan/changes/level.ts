@@ -18,13 +18,13 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
     )
   if (isOsUnderWay(plan))
     return refusal(
-      'a machine is testing another image in a trial boot, and may still roll back to an older muster',
+      'cannot raise the format level during an OS upgrade: a machine may still roll back to an older muster version',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
       true,
     )
   if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
     return refusal(
-      'machines are rolling back to their previous image, which may have an older muster',
+      'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
       'let the rollback finish, or end it with `muster rollout abort`',
     )
   return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }

@@ -79,11 +79,11 @@ function unsupportedError(
   const what = `\`${to}\`${isLimit ? ', except for --accept-downtime' : ''}`
   return kind === 'command'
     ? refusal(
-        `the rollout of a command does not support ${what}`,
+        `a \`muster run --all\` rollout does not support ${what}`,
         '`muster rollout abort` cancels the rollout; add `--os` to select the last OS upgrade instead',
       )
     : refusal(
-        `the rollout of settings does not support ${what}`,
+        `a settings rollout does not support ${what}`,
         `\`muster rollout rollback --settings\` restores the previous settings${os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
       )
 }

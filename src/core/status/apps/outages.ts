@@ -46,7 +46,10 @@ export type Outage = z.infer<typeof outageSchema>
 
 export interface OutageState {
   readonly outages: readonly Outage[]
-  /** The apps that are down but not reported yet. `unexcusedSince` restarts during app startup and maintenance. */
+  /**
+   * The apps that are down but not reported yet. The alert delay counts from `unexcusedSince`, which is reset during
+   * app startup and maintenance.
+   */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
   readonly mending: ReadonlyMap<string, number>

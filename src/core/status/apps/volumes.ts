@@ -64,7 +64,7 @@ const CONSEQUENCES: Readonly<Record<Departure, string>> = {
   remove: RESTORE_THEM,
   revoke: RESTORE_THEM,
   replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
-  reset: 'their apps are down until it has joined again under this name',
+  reset: 'their apps are down until the machine rejoins under the same name',
   erase: 'they are erased with it',
 }
 
@@ -80,7 +80,7 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
       own,
       false,
     ),
-    ...listed(`Only ${machine} has a good replica of these volumes of Longhorn:`, last, false),
+    ...listed(`Only ${machine} has a good replica of these Longhorn volumes:`, last, false),
   ]
 }
 
@@ -96,7 +96,7 @@ export function lastReplicaVeto(
   if (last.length === 0) return null
   return {
     message: `${machine} has the last good replica of ${joinNames(last.map(({ claim, name }) => claim ?? name))}`,
-    hint: `wait until Longhorn has rebuilt another replica, or have it move the replicas: \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`; or delete claims that you no longer need`,
+    hint: `wait until Longhorn has rebuilt another replica. To move the replicas off this machine, run \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`. If a volume is no longer needed, delete its claim`,
   }
 }
 
