@@ -54,7 +54,8 @@ export { isKairos } from './config/reading/config-files.ts'
 export interface NodeConfig extends HostSettings {
   readonly token: Token
   /**
-   * The truncated network tokens that earlier releases misread from the same file, and may have formed a cluster with.
+   * Truncated forms of the configured network token. Earlier releases truncated line-wrapped tokens by mistake, so an
+   * existing cluster may use one of these forms.
    */
   readonly formerTokens: readonly Token[]
   readonly settings: Settings
@@ -62,8 +63,8 @@ export interface NodeConfig extends HostSettings {
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
   /**
-   * Configuration errors that stop a new machine from forming a cluster, or from joining with a token pinned to one
-   * cluster. They are returned here if `mayBeMember` is set, and thrown otherwise.
+   * Configuration errors that are fatal only for a machine that is not a cluster member yet. They are returned here if
+   * `mayBeMember` is set, and thrown otherwise.
    */
   readonly newcomerErrors: readonly ConfigIssue[]
   /** The local manifests that this machine serves to the other machines. */
@@ -88,7 +89,9 @@ export interface ConfigInputs {
    * {@link NodeConfig.newcomerErrors} instead of thrown, so that the member still starts.
    */
   readonly mayBeMember?: boolean
-  /** The configuration is for other machines, so the files that it refers to may be missing on this machine. */
+  /**
+   * Set if the configuration is meant for other machines. Files that it refers to may then be missing on this machine.
+   */
   readonly isForOthers?: boolean
   /** When building a disk image: the manifests read from the image's root file system so far, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array>
@@ -186,8 +189,8 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       withPasteHint(error, texts),
     ),
     manifests: localManifests,
-    // Treat the manifest list as unset if a manifest is missing or invalid, because an incomplete list cannot be
-    // compared with the cluster's list.
+    // If a manifest is missing or invalid, treat the manifest list as unset. Otherwise the incomplete list would be
+    // reported as different from the cluster's list.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),

@@ -126,7 +126,10 @@ async function upgrade(
   await change(wanted, prepare)
 }
 
-/** Returns the cluster's Kubernetes version. Null during a Kubernetes rollout, or if the configured version differs. */
+/**
+ * Returns the running Kubernetes version. Returns null during a Kubernetes rollout, or if the running version is not
+ * the configured version.
+ */
 function versionEverywhere(
   { k3s }: ClusterSettings,
   { distribution, rollout }: StatusDocument,

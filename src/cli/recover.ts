@@ -1,6 +1,6 @@
 /**
- * Implements `muster recover` for a cluster that has permanently lost quorum. After confirmation, it starts a new
- * cluster generation, or confirms a generation that another server proposed.
+ * Implements `muster recover` for a cluster that has permanently lost quorum. The command starts a recovery from the
+ * surviving servers, or confirms a recovery that another server has started.
  */
 
 import type { Command as CliCommand } from 'commander'

@@ -1,4 +1,6 @@
-/** Implements `muster reset`, which moves the node's state aside and never deletes it (rule 8). */
+/**
+ * Implements `muster reset`, which moves the node's state into a subdirectory. It never deletes data (safety rule 8).
+ */
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -51,7 +53,9 @@ export function addReset(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('reset'))))
     .helpGroup(HELP_GROUPS.repair)
     .summary('reset this machine’s identity and state, without deleting data')
-    .description('Moves this machine’s identity, membership and data aside, so that it starts as a new node.')
+    .description(
+      'Moves this machine’s identity and state into a backup directory, so that the machine starts as a new node.',
+    )
     .option('--state <directory>', 'reset this state directory; its daemon must be stopped')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--yes', 'skip the confirmation prompt')
@@ -129,11 +133,12 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // Warnings about leaving the cluster apply only to agents, because a reset server stays a member until it is removed.
+  // Warn about leaving the cluster only on an agent. A server that is reset remains a member until the cluster removes
+  // it.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
     context.remark(line)
-  // Skip the volume check for a machine that has not joined, because it would find the volumes of a
-  // member of that name.
+  // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
+  // find the volumes of another machine with the same name.
   const volumes =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
   if (yes) for (const line of volumes) context.remark(line)

@@ -1,6 +1,6 @@
 /**
- * Implements `muster run`, for operators and for tools such as kured. It requests the disruption lock until a majority
- * grants it, runs the command, and waits until the node is healthy again.
+ * Implements `muster run`, for operators and for tools such as kured. It acquires the disruption lock, which lets only
+ * one server go down at a time. It then runs the command, and waits until the node is healthy again.
  */
 
 import { basename } from 'node:path'
@@ -34,11 +34,14 @@ interface Options extends CommandOptions {
   readonly drain?: true
 }
 
-/** How often the disruption lock is requested again. Frequent requests keep this node's place in the leader's queue. */
+/**
+ * The retry interval for acquiring the disruption lock. A node that stops retrying loses its place in the lock queue.
+ */
 const RETRY_MS = 1_000
 const POLL_MS = 250
 /**
- * How long to wait for a granted disruption lock to appear in this node's plan, before assuming it was force-released.
+ * How long to wait for a granted lock to appear in this node's copy of the plan. After that, the lock is requested
+ * again.
  */
 const OWN_LOCK_VISIBLE_MS = 15_000
 /** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
@@ -271,7 +274,7 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
 }
 
 /**
- * Waits for this node's disruption lock to appear in the plan. Returns the lock's attempt number, or null on timeout.
+ * Waits until the plan shows that this node holds the disruption lock. Returns the lock's number, or null on timeout.
  */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,

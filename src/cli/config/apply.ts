@@ -136,12 +136,14 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
   if (cluster.networkId === undefined && token.token.pin === null)
-    context.remark('The daemon runs an older muster, so only the token’s network name was checked.')
+    context.remark(
+      'The daemon is too old to verify that the token belongs to this cluster, so only the token’s network name was checked.',
+    )
 }
 
 const RESET_NOTE = ' (reset to the default: no file sets it)'
 
-/** Returns `wanted`, but with the `current` value for each path in `settings`, such as `k3s.version`. */
+/** Returns a copy of `wanted` in which the listed settings, such as `k3s.version`, keep their `current` values. */
 function keepingCurrent(
   current: ClusterSettings,
   wanted: ClusterSettings,

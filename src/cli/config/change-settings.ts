@@ -196,7 +196,7 @@ export async function sendAndPrintSettings(
   context.print(plain(message))
   if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address)
     context.remark(
-      `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. The file that \`muster kubeconfig\` prints already works before that.`,
+      `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
     )
   if (!isRollout(current, wanted)) return
   const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
@@ -225,9 +225,7 @@ export async function sendSettings(
   )
 }
 
-/**
- * Builds the reason for the cluster history from the changed keys and --why. The keys are omitted if it gets too long.
- */
+/** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
 function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
   const keys = new Set(
     changes.map(({ key, to }) =>

@@ -29,7 +29,7 @@ export async function checkVersionChange(
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
   const { distribution, rollout } = await client.status()
   const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  // Until Kubernetes has run, the configured version may be a typo, so lowering it does not count as a downgrade.
+  // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
   const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
     (each) => each !== null,

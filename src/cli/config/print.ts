@@ -55,7 +55,7 @@ async function print(options: Options, context: Context): Promise<void> {
   if (last === undefined) return
   if (last === `/${USER_DATA_COPY}`)
     return context.remark(
-      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save this as /etc/muster/zz-plan.yaml.`,
+      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save the output above as /etc/muster/zz-plan.yaml.`,
     )
   const file = join(dirname(last), 'zz-plan.yaml')
   const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''

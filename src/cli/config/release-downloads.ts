@@ -38,7 +38,7 @@ export async function downloadsOfRelease(
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,
-      remark: `Machines that do not have ${version} download it from a server, or otherwise from the official release.`,
+      remark: `Machines that do not have ${version} download it from a server in the cluster, or otherwise from the official release.`,
     }
   }
   if (before === null || k3s.artefacts.length === 0) {
@@ -130,7 +130,7 @@ class ReleaseFiles {
     return new CliError(
       'MUSTER_E_NOT_REACHED',
       message,
-      `check the version; or pass the binary as a file: \`muster ${kind} upgrade ./${kind}\`; or set the download URL: distribution.download '{amd64: {url: …, checksum: …}}'`,
+      `check the version for typos. If it is correct, pass the binary as a file: \`muster ${kind} upgrade ./${kind}\`. You can also set the download URL: distribution.download '{amd64: {url: …, checksum: …}}'`,
     )
   }
 }

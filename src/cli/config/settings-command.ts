@@ -7,7 +7,10 @@ import { type Command, settingsChange } from '../../core/plan/commands.ts'
 import type { Context } from '../framework/context.ts'
 import type { ChangeOptions } from './change-settings.ts'
 
-/** The CLI converts the settings to the cluster's format level, because the daemon cannot alter a signed command. */
+/**
+ * Builds the settings command in the format that the cluster's format level requires. The CLI must do this conversion,
+ * because a change made by the daemon would invalidate the command's signature.
+ */
 export async function settingsCommand(
   current: ClusterSettings,
   wanted: ClusterSettings,

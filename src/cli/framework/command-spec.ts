@@ -26,11 +26,11 @@ export interface CommandSpec {
   readonly flags: Readonly<Record<string, string>>
   /** Returns the confirmation prompt. It is null for commands that need no confirmation. */
   readonly question: ((...names: readonly string[]) => string) | null
-  /**
-   * Returns a warning that an interactive user must confirm. Scripts get the warning in the response, without a prompt.
-   */
+  /** Returns a warning for the user to confirm. The prompt is skipped with --yes or without a terminal. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
-  /** Set if the machine named by the first argument leaves the cluster, which affects its volumes. */
+  /**
+   * How the command's target machine leaves the cluster, if it does. The CLI uses this to warn about affected volumes.
+   */
   readonly departure?: Departure
   /** If set, the CLI retries the command while the cluster refuses it for a temporary reason. */
   readonly waits?: true

@@ -18,7 +18,7 @@ export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whethe
 const UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
 
-/** Asks the daemon for warnings to show before members leave the cluster. `leaving` has their IDs or names. */
+/** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
   const answer = await client.departureWarnings({ leaving: leaving.join(',') }).catch(nullIfUnanswered)

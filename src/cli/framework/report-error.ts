@@ -20,7 +20,7 @@ export function reportError(error: unknown, help: string, isJson: boolean, conte
 /** Matches the commands in a hint that need `--cluster NAME` when the user addresses a remote cluster. */
 const REMOTE_SUBCOMMANDS =
   /`muster (?=(?:status|history|node|rollout|lock|act (?:list|break|output)|app|volume|level|snapshot|logs|events|upgrade|operator list|token)\b)/g
-/** Matches a hint that says on which machine to run a command. Such a hint must not get `--cluster`. */
+/** Matches hints such as "run this on a server". `--cluster` is not added to their commands, which are run locally. */
 const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b(?:server|machine)\b/
 
 const withClusterOption = (hint: string, cluster: string | null): string =>

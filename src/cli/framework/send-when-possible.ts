@@ -5,7 +5,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 
-/** How long a temporarily refused command is retried. A new machine can download and start Kubernetes in this time. */
+/** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
 const WAIT_MINUTES = 5
 const RETRY_MS = 500
 
@@ -28,8 +28,9 @@ export async function sendWhenPossible(
 }
 
 /**
- * Replaces the machine names in a command with node IDs, because another machine can take over a name while the command
- * is retried. `promote` keeps the name of an existing server, because the user must mean its future replacement.
+ * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
+ * name. The exception is `promote` with the name of a current server: that request is meant for the machine that
+ * replaces the server, so the name is kept.
  */
 const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
   withMachines(command, (word) => {

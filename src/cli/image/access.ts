@@ -42,7 +42,8 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     known === undefined
       ? join(dirname(resolve(person.contexts)), `${network}.pem`)
       : expandHome(known, person.behindSudo?.home)
-  // If contexts.yaml already names a key file, never generate a new key, because the cluster would not accept it.
+  // If contexts.yaml already names a key file for this cluster, do not generate a key. The cluster would reject a new
+  // key.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])

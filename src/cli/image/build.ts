@@ -98,7 +98,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
     run.warn(
-      'warning: encryption does not protect a single machine, which stores its own disk key, unless `disk_encryption.tang` specifies an unlock server',
+      'warning: encryption does not protect a single machine, because the key is stored on the same disk. To protect it, set `disk_encryption.tang` to a Tang server',
     )
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))

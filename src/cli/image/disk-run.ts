@@ -156,7 +156,7 @@ export class DiskRun {
       )
     else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
       remark(
-        'The image’s manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
+        'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
     if (
       /passw|PRIVATE KEY/i.test(

@@ -26,14 +26,16 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly port: number
 }
 
-/** How many members a new entry in contexts.yaml lists. A few are enough, because any member reports all the others. */
+/**
+ * How many cluster members are saved in a new contexts.yaml entry. The CLI learns the other members when it connects.
+ */
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
   readonly #heard = new Map<NodeId, ConnectedMember>()
-  /** The members that this command has saved as trusted in contexts.yaml. */
+  /** The cluster members that this run of `muster image serve` has saved as trusted machines in contexts.yaml. */
   readonly #trusted = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null

@@ -118,7 +118,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
 }
 
 /**
- * Reads the remote access settings from the image's cloud-config. Returns null if this muster version cannot parse it.
+ * Reads the remote access settings from the image's cloud-config. Returns null if the cloud-config cannot be parsed.
  */
 export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterAccess | null {
   try {
@@ -140,7 +140,7 @@ export function clusterIn(cloudConfig: string, remark: (text: string) => void): 
     if (!(error instanceof ConfigError)) throw error
     const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')
     remark(
-      `this muster version cannot read the image’s configuration (${why}). It still installs the machines, but cannot show them joining the cluster, and --dhcp may lease the cluster’s shared address`,
+      `this muster version cannot read the image’s configuration (${why}). The machines are still installed, but this command cannot show them joining the cluster. With --dhcp, a machine may be assigned the cluster’s shared address by mistake`,
     )
     return null
   }

@@ -78,7 +78,7 @@ async function make(
     'The USB stick contains the token: anyone who has the stick can join the cluster and read any Secrets in its manifests.',
   )
   remark(
-    'When a machine’s console shows the cluster, run this command with the name and address from the console, and verify the node ID:',
+    'When a machine’s console shows the cluster, run the following command with the name and address shown there. Check that it prints the same node ID as the console:',
   )
   remark('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
 }

@@ -69,7 +69,8 @@ const HELD_UP: ReadonlySet<string> = new Set([
 
 function whatText({ kind, number, target, command, isBack }: StatusRollout): string {
   if (command !== undefined) return `on every machine, ${command}`
-  // An unversioned target is already named `image DIGEST`, so strip that prefix to avoid printing "image image".
+  // An OS image without a version is named `image DIGEST`. Strip that prefix to avoid printing "the image image
+  // DIGEST".
   const what = kind === 'os' && !isBack ? `the image ${target?.replace(/^image /, '')}` : target
   return `rollout ${number} to ${target === null ? 'settings' : what}`
 }

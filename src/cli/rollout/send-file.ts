@@ -64,7 +64,7 @@ function arrived(answer: UploadAnswer, file: ImageFile): number {
   if (answer.ok) return answer.bytes
   const isToSign = isInDisk && answer.hint.includes('minisign')
   const before = isToSign
-    ? `get the system by \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
+    ? `extract the OS image with \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
   throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
 }

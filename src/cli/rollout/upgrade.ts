@@ -197,7 +197,10 @@ export interface PlannedUpgrade {
   /** The release to install. Its image list is empty if the daemon still has to create the images. */
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
-  /** The source that the daemon converts to an image, or null for URLs and uploaded files. */
+  /**
+   * A source that the daemon must resolve, such as `docker://NAME:TAG`. It is null for download URLs and uploaded
+   * files.
+   */
   readonly source: string | null
   readonly signature: string | null
   /** The local files to upload. If there are any, `source` is null. */
@@ -273,7 +276,7 @@ const PLACEHOLDER_IMAGE: OsRelease = {
   images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],
 }
 
-/** Has the leader validate the upgrade. Returns its message about any delays, or throws if it rejects the upgrade. */
+/** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
 export async function dryRun(
   { order, target, policy }: PlannedUpgrade,
   options: UpgradeOptions,
@@ -305,7 +308,8 @@ export async function resolveTarget(
     )
     const answer = await client.image({ ...wanted, source: sent })
     if (!answer.ok) {
-      // The member knows the file only by its checksum, so put the user's file name into the message.
+      // The daemon stores the upload under its checksum. In the error message, replace that path with the user's file
+      // name.
       const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
       throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
     }
@@ -340,7 +344,7 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'specify the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]URL@sha256:DIGEST for a remote file, with an http, https or file URL and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own update tool',
+    'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. For the operating system’s own update tool, use ref:WORDS',
   )
 }
 

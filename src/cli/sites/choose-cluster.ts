@@ -79,13 +79,14 @@ export async function chooseCluster(
       )
     )
   }
-  // The CLI connects only to members listed in the context, and `muster image build` creates contexts that list none.
+  // The CLI connects only to the trusted members in the cluster's contexts.yaml entry. That list is still empty in an
+  // entry that `muster image build` has just created.
   if (Object.keys(site.members).length === 0) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot connect to the cluster ${name}, because its context does not list any machines yet`,
-      `\`muster image serve\` adds the machines that it installs; to add running machines: \`${add.join(' ')}\``,
+      `\`muster image serve\` adds new machines to the context automatically. If the machines are already running, run \`${add.join(' ')}\``,
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')

@@ -1,6 +1,6 @@
 /**
- * Reads and updates contexts.yaml, the user's list of clusters, and preserves comments in it. The file has no secrets,
- * but only its owner may write it because it lists the trusted machines.
+ * Reads and updates contexts.yaml, the user's list of clusters, and preserves its comments. The file defines which
+ * machines the CLI trusts, so it must be writable only by its owner.
  */
 import {
   closeSync,
@@ -131,8 +131,8 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
 }
 
 /**
- * Returns the index of the cluster's virtual IP in an address list, or -1. Returns -1 for a list with only one address,
- * so that callers never remove the last address.
+ * Returns the index of the cluster's virtual IP in an address list, or -1 if there is none. A list with only one
+ * address also yields -1, because callers remove the item at this index and the list must not become empty.
  */
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
@@ -190,7 +190,7 @@ function parsed(path: string): ParsedFile {
   return { document, current: file.data.current, sites, faulty }
 }
 
-/** How many YAML nesting levels are checked for duplicate keys. The deepest keys, those of a member, are included. */
+/** How many YAML nesting levels are checked for duplicate keys. This covers every level of a valid contexts.yaml. */
 const DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 

@@ -22,7 +22,9 @@ const SEEN_MS = 60_000
 
 export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
 
-/** Connects to a context. Updates are saved to the contexts file at `path`, unless `path` is null. */
+/**
+ * Creates a client for a cluster in contexts.yaml. Changes to its members are saved to the file at `path`, if given.
+ */
 export function remoteClusterOf(
   name: string,
   site: ClusterContext,
@@ -59,7 +61,10 @@ export function remoteClusterOf(
       all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
     ).catch(() => undefined)
   }
-  /** Fetches the status. A member that sees no leader may be isolated, so the next address is tried too. */
+  /**
+   * Fetches the status. If the responding member reports no leader, it may be partitioned, so a second address is
+   * queried.
+   */
   const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
     const all = addresses()
@@ -92,7 +97,10 @@ export const learntPart = ({ shared, members, reached, seen }: ClusterContext): 
   seen,
 })
 
-/** Updates a contexts.yaml entry from a status response. Its members are kept if the responder is not in a cluster. */
+/**
+ * Updates a contexts.yaml entry from a status response. If the responding machine is not in a cluster, only the
+ * last-seen time is updated.
+ */
 export function withStatus(
   site: ClusterContext,
   { nodes, cluster }: StatusDocument,

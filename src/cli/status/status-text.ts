@@ -71,7 +71,7 @@ export function clusterWords(status: StatusDocument, terminal: Terminal): string
   return `${network}: ${state}, ${alive} of ${machines(members.length)}${waiting}${leader}`
 }
 
-/** Whether this node knows a plan. Without a plan there are no roles, mesh addresses or leader. */
+/** Whether the status describes a formed cluster, meaning that at least one machine has been assigned a role. */
 export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
 
 const machines = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
@@ -252,7 +252,7 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
   if (!healthy && members.length === 0) {
     // A ready member proves that the datastore exists, even if this daemon has just started and cannot reach it yet.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
-    // While a reachable member has not reported its startup stage, do not claim that the datastore does not exist.
+    // A member that has not reported its startup stage may already run the datastore, so do not print "not formed yet".
     const isStageUnknown = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
     if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`

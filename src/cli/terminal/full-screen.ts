@@ -25,12 +25,14 @@ const STOPPED_MS = 100
 /** Signals that terminate the process without an `exit` event, and so need their own cleanup handler. */
 const ENDING = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 
-/** Takes over the terminal. A dumb terminal cannot move its cursor, so each frame is printed below the last. */
+/**
+ * Switches the terminal to full-screen mode. With TERM=dumb, each frame is instead printed below the previous frame.
+ */
 export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolean): FullScreen {
   const { stdin, stdout } = process
   let isOpen = false
   let isClosed = false
-  // This also works in an `exit` handler, because writes to a terminal are synchronous.
+  // `show` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
   const show = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }

@@ -53,6 +53,6 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
     'This is a secret: anyone who has the token can join the cluster. Put it into the configuration of every machine.',
   )
   context.remark(
-    'Once the cluster is formed, give new machines pinned tokens (`muster token pin`), which can only join that cluster.',
+    'Once the cluster is formed, give new machines a token from `muster token pin`. That token can join the cluster, but cannot form a second one.',
   )
 }

@@ -67,8 +67,8 @@ async function pin(options: Options, context: Context): Promise<void> {
 }
 
 /**
- * Returns the current network token. After a token rotation, the daemon has the new token but the
- * configuration does not.
+ * Returns the current network token. The daemon is asked first, because the configuration file still contains the old
+ * token after a token rotation.
  */
 async function currentToken(options: Options, context: Context): Promise<Token> {
   if (options.genesis === undefined) {
@@ -92,7 +92,7 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  // Ignore the cluster ID that the token is pinned to, because the caller reports a mismatch of that ID itself.
+  // Compare only the token's network here. The caller reports its own error if the token is pinned to another cluster.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
     throw new CliError(

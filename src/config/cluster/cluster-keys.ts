@@ -6,7 +6,7 @@ import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/set
 
 type Show = (given: K3sArguments) => K3sArguments
 
-/** @param show transforms the Kubernetes arguments and environment, for example to redact secrets */
+/** Converts cluster settings to configuration keys. `show` can redact secrets in Kubernetes arguments and variables. */
 export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Record<string, unknown>> => ({
   ...membershipKeys(cluster),
   vpn: vpnKeys(cluster),

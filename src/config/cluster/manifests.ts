@@ -46,7 +46,8 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       const sha256 = readChecksum(checksum, called, at, errors)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
-    // A missing manifest file blocks only the forming of a cluster, because members use the cluster's stored copy.
+    // A missing manifest file is fatal only when forming a new cluster. Existing members use the copy stored in the
+    // cluster.
     const own =
       content === undefined
         ? fromFile(file ?? '', place, inputs)
@@ -68,10 +69,12 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     const sha256 = sha256Hex(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
-    // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
+    // Accept either checksum: `sha256sum` hashes the raw file, whereas `muster config print --plan` shows the hash of
+    // the decoded text.
     if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
       const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
-      const hint = 'if the manifest is correct, correct the checksum or leave it out: only a url needs one'
+      const hint =
+        'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
       bootstrapErrors.push({ ...at, message, hint })
       return []
     }

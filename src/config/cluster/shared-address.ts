@@ -42,7 +42,9 @@ interface Cluster {
   readonly k3s: KubernetesSettings | null
 }
 
-/** Reads the virtual IP from `address` or the Kairos key `kubevip.eip`. muster manages it without kube-vip. */
+/**
+ * Reads the cluster's virtual IP from `address`, or from the Kairos key `kubevip.eip`. Neither key deploys kube-vip.
+ */
 export function readSharedAddress(
   { muster, kairos, errors, bootstrapErrors, advice }: KubernetesInputs,
   cluster: Cluster,

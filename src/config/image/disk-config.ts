@@ -124,7 +124,7 @@ export function filesIn(
   at: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
 ): readonly NamedFile[] {
-  // Users choose the names of variables and labels, so those names are never file references.
+  // Skip `env` and `labels`. Their keys are user-defined, so a key that ends in `_file` is not a file reference there.
   if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {

@@ -4,9 +4,9 @@ import { isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
 
 /**
- * Returns a manifest's path relative to /oem. The extension is not .yaml, because Kairos and muster would read a .yaml
- * file as configuration. The cloud-config must refer to the manifest by absolute path, because Kairos hands the
- * cloud-config to muster from another directory.
+ * Returns the path under /oem where a manifest is stored. The extension is not .yaml, because Kairos and muster read
+ * .yaml files there as configuration. The cloud-config must use the absolute form of this path, because Kairos copies
+ * the cloud-config to another directory before muster reads it.
  */
 const inOem = (name: string): string => `manifests/${name}.manifest`
 

@@ -62,8 +62,8 @@ interface MusterFlag {
 }
 
 /**
- * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because the
- * example configuration in the Kairos documentation contains them.
+ * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because they
+ * are usually placeholders copied from the example in the Kairos documentation.
  */
 function splitReservedFlags(words: readonly string[]): {
   readonly kept: string[]

@@ -48,7 +48,7 @@ export interface KairosDraft {
   servers: ServerTarget | null
   vpnMode: VpnMode | null
   dht: boolean | null
-  /** The file enables Kairos' DHT, which connects machines of several sites. */
+  /** Whether the file explicitly enables the DHT that Kairos uses to discover machines over the internet. */
   wantsInternet: boolean
   names: boolean | null
   serverPreference: 'prefer' | null
@@ -202,7 +202,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'master, worker or none',
     z.enum(['master', 'worker', 'none', '']),
     (value, draft, warn) => {
-      // To Kairos, none means that the machine has no fixed role.
+      // In Kairos, the role `none` means that the machine has no fixed role.
       if (value === undefined || value === '' || value === 'none') return
       if (value === 'worker') {
         draft.isAgent = true
@@ -300,8 +300,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // `muster.distribution.kind` overrides the Kairos `enabled` keys, except for `k3s-agent.enabled`, which is still
-    // needed to activate the agent's arguments.
+    // If `muster.distribution.kind` is set, the Kairos `enabled` keys are ignored. The exception is
+    // `k3s-agent.enabled`, because that key also determines whether `k3s-agent.args` is used.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

@@ -26,7 +26,7 @@ export interface BackupConfig {
 }
 
 const BACKUP_DEFAULTS = {
-  /** Keeps a week of daily backups, plus one while the newest backup is being written. */
+  /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
   keep: 8,
   /** Most S3 providers other than AWS accept this region. */
   region: 'us-east-1',

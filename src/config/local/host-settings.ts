@@ -170,7 +170,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
       listen: remote?.listen ?? DEFAULTS.remote.listen,
     },
-    // An etcd archive needs no URL, because muster can also look up the file by its checksum.
+    // The URL of an etcd release archive is optional, because muster can also find the archive by its checksum.
     etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
     k3s: {
       bin: distribution?.bin ?? null,

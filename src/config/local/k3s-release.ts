@@ -36,7 +36,7 @@ function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'
     ...NOWHERE,
     key: 'MUSTER_K3S_TESTED',
     message: 'must be a release of k3s, followed by its checksums if they are known',
-    hint: `write "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"; distribution.version chooses the release of one cluster`,
+    hint: `use the format "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"`,
   })
   return OFFICIAL_K3S.tested
 }

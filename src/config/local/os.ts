@@ -35,7 +35,9 @@ const OS_DEFAULTS = {
   slots: 'auto',
   /** Health checks query local services, so a check that takes longer than this is assumed to hang. */
   healthTimeoutMs: 30_000,
-  /** Allows for twice the default grace period of Kubernetes, plus time for replacement pods to start. */
+  /**
+   * The default drain timeout: twice the default pod termination grace period, plus time for replacement pods to start.
+   */
   drainTimeoutMs: 5 * 60_000,
 } as const
 
@@ -210,7 +212,7 @@ function readPassword(
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',
-      message: `${file} is Docker’s config.json, and has no password of ${login.username} for ${login.registry}`,
+      message: `${file} is Docker’s config.json, but contains no password for the user ${login.username} at ${login.registry}`,
       hint: 'save only the password in a separate file, and set password_file to that file’s path',
     })
     return null

@@ -15,7 +15,7 @@ import { type MachineConfig, type MachinePart, readMachineFile } from './machine
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
 
-/** A copy of the login and network settings. The boot script syncs it with the recovery partition. */
+/** The path of a backup of the login and network settings. The boot script also stores it on the recovery partition. */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
   'users',
@@ -39,11 +39,11 @@ export interface Machine {
   readonly cards: readonly NetworkInterface[]
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
   isKnown(): boolean
-  /** Use the network settings of the previous boot, because netplan rejected the current settings. */
+  /** If true, the network settings of the previous boot are used, because netplan rejected the current settings. */
   readonly takesLastNetwork?: boolean | undefined
 }
 
-/** Applies all valid keys of the cloud-config, and returns the errors in the other keys. */
+/** Applies the valid keys of the cloud-config, and returns the errors for the invalid keys. */
 export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
   const errors: ConfigIssue[] = []
@@ -67,9 +67,8 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
 }
 
 /**
- * Reads `disk_encryption` from the cloud-config in /oem, ignoring the settings of an OS upgrade that may still be
- * rolled back. If the disk switched to the upgrade's unlock servers, the previous OS image might be unable to unlock
- * it.
+ * Reads `disk_encryption` from the cloud-config in /oem. New settings from an OS upgrade are ignored until the upgrade
+ * has succeeded. Otherwise the disk could be bound to new Tang servers, and fail to unlock after a rollback.
  */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??

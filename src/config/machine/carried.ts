@@ -19,9 +19,15 @@ import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.t
 import { outlineOf } from './outline.ts'
 
 export const CLOUD_CONFIG = 'oem/90_custom.yaml'
-/** The file that records which OS image last wrote its settings to the cloud-config, and the previous settings. */
+/**
+ * The state file of `muster upgrade --with-config`. It records which OS image last updated the cloud-config, and the
+ * settings to restore on a rollback.
+ */
 const RECORD = 'oem/carried.json'
-/** A copy of the cloud-config settings appended to the running OS image, because the image file may be replaced. */
+/**
+ * The path where the cloud-config settings embedded in the running OS image are copied at boot. The copy is needed
+ * because an upgrade can replace the image file.
+ */
 const IMAGE_SETTINGS = 'run/muster-cloud-config/carried.yaml'
 const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 
@@ -69,8 +75,8 @@ export const EXPOSURE_HINT = 'remove the file and build again, or leave out --wi
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 
 /**
- * Extracts the cloud-config settings appended to the active OS image at boot. A fallback or recovery image uses /oem
- * instead, because its own, older settings may contain accounts that have since been removed.
+ * Extracts the cloud-config settings embedded in the active OS image at boot. Does nothing after booting a fallback or
+ * recovery image, because that image's older settings could bring back deleted accounts.
  */
 export function unpackCarried(root: string): void {
   const slot = join(root, ACTIVE)
@@ -125,9 +131,8 @@ export const machineFileOf = (root: string): string =>
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
 /**
- * Detects that an upgrade's network settings cut this machine off from all other members. The usual health check misses
- * this on a cluster's only server, which needs no peer to be healthy.
- * @param others the other members
+ * Detects that an upgrade's new network settings have disconnected this machine from all other members (`others`). The
+ * usual health check cannot detect this in a single-server cluster, because that server stays healthy on its own.
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
   if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null

@@ -94,8 +94,9 @@ export async function judge(
 }
 
 /**
- * Lists the simulated machines for which netplan validates the configuration. One machine has no known interfaces. Each
- * other machine has one configured MAC address, plus the other interfaces of the same bond or bridge.
+ * Lists the sets of network interfaces to validate with netplan, one set per simulated machine. The first set is empty,
+ * for a machine whose MAC addresses are not in the configuration. Every other set contains one configured MAC address,
+ * plus the other interfaces of the same bond or bridge.
  */
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)

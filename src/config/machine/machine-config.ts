@@ -75,7 +75,9 @@ const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transfo
   all.filter((one) => one !== null),
 )
 
-/** The host name suffix used in Kairos examples. It is removed, because muster appends the same four digits. */
+/**
+ * Matches the machine ID template at the end of Kairos host names. muster strips it, and appends that suffix itself.
+ */
 const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 
 const hostName = matching(

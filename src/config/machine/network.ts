@@ -77,7 +77,7 @@ const sections = openMapOf({
   ...SECTIONS,
   version: textThat(
     (given) => given !== '1',
-    'is cloud-init’s older format, and muster takes netplan’s, which is version 2',
+    'is cloud-init’s older format, but muster requires netplan’s format, which is version 2',
     'convert it: `cloud-init devel net-convert -p FILE -k yaml -D debian -O netplan -d out`',
   ),
 })

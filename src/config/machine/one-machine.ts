@@ -21,8 +21,8 @@ export function nameOf(
 }
 
 /**
- * A last-resort default route, as in 80-dhcp.network, because k3s does not start without a default route. The metrics
- * count down from netplan's maximum, because netplan warns about equal metrics.
+ * Builds a lowest-priority default route, because k3s does not start without a default route. Each interface uses a
+ * different metric, because netplan warns about default routes with equal metrics.
  */
 const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
 
@@ -127,7 +127,7 @@ const withoutEmpty = (keys: object): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
 /**
- * Builds a cloud-init user entry. It enables password login if a password is set, which cloud-init does not by default.
+ * Builds a cloud-init user entry. Password login is enabled if a password is set, although cloud-init's default is off.
  */
 function accountOf(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account

@@ -84,7 +84,10 @@ const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
   })
   .pipe(change)
 
-/** Converts `chpasswd.list` to `chpasswd.users`, because cloud-init treats `*` or `$y$…` in a list as clear text. */
+/**
+ * Converts `chpasswd.list` to `chpasswd.users`. In `chpasswd.list`, cloud-init would mistake the lock marker `*` or a
+ * yescrypt hash for a clear-text password.
+ */
 export const chpasswdSchema = mapOf({
   expire: flag.optional(),
   users: listOf(change).nullish(),
@@ -97,8 +100,8 @@ const writtenPasswords = z.object({
 })
 
 /**
- * Rejects passwords that look like placeholders or damaged hashes when an image is built. At boot, such a password is
- * locked instead, because an error would discard all accounts and their SSH keys.
+ * Rejects passwords that look like placeholders or damaged hashes when an image is built. At boot, muster only disables
+ * such a password. An error at boot would invalidate the whole `users` key, including all SSH keys.
  */
 export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
   const { users, chpasswd } = writtenPasswords.parse(written)

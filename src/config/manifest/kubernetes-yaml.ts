@@ -25,7 +25,7 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
     const read = readDocument(part, line)
-    // k3s treats a document that starts with `{` as JSON, unless a `---` on the file's first line precedes the `{`.
+    // k3s parses a document that starts with `{` as JSON. The first document is exempt if the file starts with `---`.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
       ? { ...read, warnings: [notJson(read.line), ...read.warnings] }

@@ -75,7 +75,8 @@ function edgevpnToken(text: string): string | null {
 const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
 
 /**
- * Lists the possible texts of a line-wrapped token: from `start` to the end of its line, then with one more line each.
+ * Lists candidates for a token that may be wrapped over several lines. The first candidate is the token's first line,
+ * and each further candidate appends the next line.
  */
 function unwrappedCandidates(text: string, start: string): string[] {
   const at = text.indexOf(start)

@@ -81,7 +81,7 @@ export const texts = (what: string, nameError: (name: string) => string | null) 
       }
     })
 
-/** @param zero a word that stands for 0s, such as `never` */
+/** Builds the schema for a duration. `zero` is an optional keyword that means 0s, such as `never`. */
 export function duration(maxMs: number, longest: string, zero?: string) {
   const what = `a duration such as 10s, 2m or 1h30m${zero === undefined ? '' : `, or ${zero}`}`
   const read = (value: string): number | null => (value.toLowerCase() === zero ? 0 : durationMs(value))
