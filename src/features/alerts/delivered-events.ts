@@ -6,7 +6,7 @@ import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFrom } from '../../host/net/rpc/collect.ts'
 
 /**
- * How many members are asked whether they delivered an event. A few are enough, because a server usually delivers it.
+ * The maximum number of members to ask whether an event was delivered. A few suffice, because servers send most events.
  */
 const ASKED_MAX = 6
 const IDS_MAX = 32

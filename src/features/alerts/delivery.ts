@@ -23,8 +23,8 @@ export interface DeliveryTimings {
   readonly beginMs: number
   readonly pollMs: number
   /**
-   * How long a member waits for the leader to send an event before sending it itself. With no
-   * leader, `othersMs` applies.
+   * How long a member waits for the leader to deliver an event before taking over. Without a leader, `othersMs`
+   * applies.
    */
   readonly leaderMs: number
   readonly othersMs: number
@@ -44,7 +44,7 @@ const TIMINGS: DeliveryTimings = {
 const FAILURES_SHOWN = 4
 
 /**
- * After this many failures, an event whose text the webhook rejects is sent with a generic text, to unblock the queue.
+ * If the webhook rejects an event's text this many times, a generic text is sent instead so that the queue can advance.
  */
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
@@ -160,7 +160,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   }
 
   /**
-   * Whether an event is obsolete: its problem is already resolved, or it resolves an alert that was never delivered.
+   * Whether an event is obsolete: an alert that is already resolved, or the resolution of an alert that was never sent.
    */
   const isOver = ({ id }: ClusterEvent): boolean =>
     outbox.entries.some(
@@ -209,7 +209,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     async test() {
       if (webhook === null)
         return no(
-          'this machine does not send its events anywhere',
+          'no event webhook is configured on this machine',
           'add `muster.events` to the machine’s configuration, then run `muster config check && systemctl restart muster`',
         )
       const { name } = status().self

@@ -47,7 +47,7 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
-      // Include apps that are only at risk if the caller asks for them. Older callers would treat them
+      // Report running apps that are at risk of an outage only on request, because older callers would treat those apps
       // as down. @until 15
       handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
@@ -55,7 +55,7 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
     metrics() {
       if (status().self.role !== 'server') return []
       const open = watch.outages().filter(({ up, isRisk }) => up === null && !isRisk)
-      return [['muster_app_outages', 'Events app.down that have not ended', open.length]]
+      return [['muster_app_outages', 'Number of ongoing app outages', open.length]]
     },
     recentEvents: () => delivery.recent(),
   }

@@ -32,7 +32,7 @@ export interface OutageWatch {
 }
 
 const POLL_MS = 10_000
-/** After a poll the leader waits this multiple of the poll's duration, which bounds the load in a large cluster. */
+/** The pause between app polls, as a multiple of a poll's duration. It limits the API load in a large cluster. */
 const REST_TIMES = 10
 /**
  * The pause between polls, as a multiple of a poll's duration, while an outage is suspected or a member is unreachable.

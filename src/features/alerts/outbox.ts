@@ -31,7 +31,7 @@ export type OutboxEntry = z.infer<typeof entrySchema>
 
 const outboxSchema = z.object({
   told: deliveredEventsSchema.nullable(),
-  /** The outages for which events were already recorded. Older releases did not store them. */
+  /** The app outages for which events were already recorded. This field is absent in files from older releases. */
   outages: z.array(outageSchema).default([]),
   entries: z.array(entrySchema),
   /** The number of undelivered events that were dropped since the last delivery. */

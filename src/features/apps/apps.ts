@@ -52,7 +52,7 @@ export interface Apps {
   stop(): void
 }
 
-/** One item of the app list. Each object follows its app as a separate item, because the frame size is limited. */
+/** One frame of the streamed app list. Each Kubernetes object has its own frame, because frame size is limited. */
 const itemSchema = z.union([
   z.object({ app: appStateSchema, hasObjects: z.boolean() }),
   z.object({ object: appObjectSchema }),
@@ -186,8 +186,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     Promise.race([refresh(true), sleep(LIST_WAIT_MS, null, { ref: false })])
 
   /**
-   * Whether this machine is a server. Readiness is ignored, because a busy, unready server's API
-   * usually still responds.
+   * Whether this machine is a server. Readiness is ignored, because the API of an overloaded server usually still
+   * responds.
    */
   const isServer = (): boolean => status().self.role === 'server'
 

@@ -12,7 +12,7 @@ import type { Verdict } from './refusals.ts'
 export const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
 /**
- * k0s counts as stalled after this long without progress. Its normal delays are 1 s per change and 5 s per new kind.
+ * The time without progress after which k0s counts as stalled. k0s normally takes 1 s per change and 5 s per new kind.
  */
 const STALL_MS = 8_000
 

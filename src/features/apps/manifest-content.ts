@@ -11,7 +11,7 @@ export interface WantedObject extends AppObject {
 }
 
 export interface ManifestContent {
-  /** Empty if the manifest cannot be parsed. `fault` then has the error. */
+  /** The manifest's Kubernetes objects. If parsing failed, the list is empty and `fault` holds the error. */
   readonly objects: readonly WantedObject[]
   readonly fault: string | null
 }

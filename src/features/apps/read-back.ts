@@ -37,22 +37,22 @@ export interface ReadingServer {
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
-/** A manifest that is still unapplied after this long is checked less often, because a check can take many requests. */
+/** The delay after which an unapplied manifest is checked less often, because each check can take many API requests. */
 const SLOW_AFTER_MS = 2 * 60_000
 const SLOW_CHECK_MS = 15_000
-/** A pending manifest counts as refused after this time, which is enough to pull an admission webhook's images. */
+/** The timeout after which a pending manifest is reported as refused. It lets admission webhooks start first. */
 const PENDING_MAX_MS = 10 * 60_000
-/** The minimum interval between forced retries of a manifest. k0s needs about this long for its own ten attempts. */
+/** The minimum interval between forced retries of a manifest. It leaves k0s time to finish its own ten attempts. */
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
   verdict: Pick<AppState, 'state' | 'reason'>
   dueAt: number
-  /** The time since which the file has been in the manifest directory without being applied. */
+  /** When the manifest file was first seen in the manifest directory without having been applied. */
   missingSince: number | null
   stalled: { readonly stage: string; readonly since: number } | null
   touchedAt: number
-  /** The parsed manifest. It is released once applied, because it takes several times the file's size in memory. */
+  /** The parsed manifest. To save memory, it is reset to null once the manifest is applied. */
   content: Promise<ManifestContent> | null
   objects: readonly KnownObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
@@ -205,7 +205,10 @@ export class ReadBack {
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
       app.verdict = { state, reason: shownReason(found.reason, text) }
     } else if (isOverdue)
-      app.verdict = { state: 'refused', reason: `${kind} does not apply it, and gives no reason` }
+      app.verdict = {
+        state: 'refused',
+        reason: `${kind} has not applied the manifest, and has reported no error`,
+      }
     else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
   }
 

@@ -7,7 +7,7 @@ import type { ManifestContent, WantedObject } from './manifest-content.ts'
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
   | { readonly kind: 'applied' }
-  /** The reason is Kubernetes' raw error, which may quote the manifest. It is null if no error is known yet. */
+  /** `reason` is the raw Kubernetes error, which may quote the manifest, or null if no error is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }
 
 /** To change an immutable field, k3s deletes the object, reports an error, and recreates it in its next pass. */

@@ -43,7 +43,7 @@ export class BackupPlaces {
     const cluster = this.#options.cluster()
     if (cluster !== null) return cluster
     throw new BackupError(
-      'this node is not in a cluster with a datastore',
+      'backups are unavailable, because this node is not in a cluster with a datastore',
       '`muster status` shows what this node is waiting for',
     )
   }
@@ -58,7 +58,7 @@ export class BackupPlaces {
     const { local, external } = this
     const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
     if (cluster === null) return listBackups([own, ...external.places], [])
-    // Ask the other servers only if this machine is a server, because they refuse to list their backups to an agent.
+    // An agent does not query the servers, because servers list their backups only to other servers.
     return isServer(cluster)
       ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
       : listBackups([own, ...external.places], cluster.servers)

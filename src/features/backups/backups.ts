@@ -34,7 +34,7 @@ import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
 export interface BackupSettings {
-  /** Null if backups are saved only on demand. */
+  /** The backup schedule, or null if backups are saved only on demand. */
   readonly schedule: BackupSchedule | null
   /** True if the configuration sets no schedule. */
   readonly usesDefault: boolean
@@ -97,14 +97,14 @@ export interface Backups {
    * @param from a name, an ID prefix, an absolute path or an `s3://` URL
    */
   open(from: string, token: Token | null): Promise<RestorableBackup>
-  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if it is not unpacked here. */
+  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if the backup is not unpacked. */
   hold(id: Digest): Promise<readonly Manifest[] | null>
   /**
    * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
    * rollout, because the rollout takes its own datastore snapshot and may fix the cause of the failure.
    */
   beforeChange(rollout: string): Promise<void>
-  /** Saves a backup before a cluster shutdown. Retention counts it as scheduled, so it displaces no manual backup. */
+  /** Saves a backup before a cluster shutdown. It counts toward the retention limit for scheduled backups. */
   beforeShutdown(): Promise<SavedBackup>
   /**
    * Saves a backup after an app has changed. Retention counts these backups separately. Their names must begin with

@@ -13,7 +13,9 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 /** The default schedule, which equals `every: 24h`. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
-/** The stored default. `new` means this machine has no cluster yet, and changes to `daily` if it helps to form one. */
+/**
+ * The stored default backup schedule. A fresh machine stores `new`, and changes it to `daily` when it forms a cluster.
+ */
 type Note = 'new' | 'daily'
 
 export class DefaultSchedule {

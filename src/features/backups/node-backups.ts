@@ -1,4 +1,4 @@
-/** Checks and completes a restore command before it goes to the leader. */
+/** Validates a restore command and adds the backup's manifests to it, before the command is sent to the leader. */
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../core/plan/backup.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
@@ -30,14 +30,14 @@ export async function prepareRestore(
   const fitting = await backups.hold(command.backup)
   if (fitting === null)
     return no(
-      'this machine no longer has the unpacked backup',
+      'cannot restore: this machine no longer has the unpacked backup',
       'run `muster snapshot restore` again, and confirm within an hour',
     )
   const { manifests = fitting, ...plain } = command
   if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
   if (command.manifests !== undefined || isSameSet(fitting, present)) return command
   return no(
-    'cannot restore: the cluster’s manifests differ from the backup’s, and applying them would delete restored objects',
+    'cannot restore: the cluster’s manifests differ from the backup’s, and applying them would delete restored objects. The signed command does not list the backup’s manifests, probably because it came from an older muster',
     'update muster on the computer that has your operator key, or run `muster snapshot restore` on the server without --key',
   )
 }

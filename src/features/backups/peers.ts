@@ -66,8 +66,8 @@ export async function serveBackups(
     look: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // A server announces a new backup by asking whether this server has it. If it is missing, fetch
-      // it before responding.
+      // A query for a backup that this server lacks is how another server announces a new backup. Download the missing
+      // backups before responding.
       if (given === null && from === null) {
         await catchUp()
         given = await find(file)
@@ -128,7 +128,7 @@ export class BackupPeer implements BackupSource {
     )
   }
 
-  /** Asks the peer to copy a backup from this server, and waits until it has. */
+  /** Asks the peer to copy a backup from this server, and waits until the copy is complete. */
   async offer(backup: string): Promise<void> {
     const { isWhole } = await this.#ask(backup, null, OFFER_MS, AbortSignal.timeout(OFFER_MS))
     if (!isWhole) throw new Error('it could not copy the backup')
@@ -173,7 +173,9 @@ export class BackupPeer implements BackupSource {
     } catch (error) {
       const isOther = error instanceof Error && error.name === 'UnsupportedProtocolError'
       throw isOther
-        ? new Error('it runs another release of muster, and shares backups once both run the same one')
+        ? new Error(
+            'it runs another release of muster; backups are shared again once both servers run the same release',
+          )
         : error
     }
   }

@@ -26,7 +26,7 @@ export interface BucketOptions {
 export interface BucketObject {
   readonly key: string
   readonly size: number
-  /** Last modified, milliseconds since 1970. */
+  /** The object's modification time, in milliseconds since 1970. */
   readonly at: number
   readonly tag: string
 }

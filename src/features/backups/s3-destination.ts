@@ -205,7 +205,7 @@ export class S3Destination implements BackupDestination {
       after = found.next
       if (after === null) return all
     }
-    throw new Error('there are too many objects: give the backups a prefix of their own')
+    throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
   }
 
   async #readHeader(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
@@ -239,7 +239,7 @@ async function firstBytes(bucket: BucketClient, key: string, size: number): Prom
   return bytes
 }
 
-/** How often a download is resumed, provided that each connection makes progress. */
+/** The maximum number of times that an interrupted download is resumed. Each attempt must make progress. */
 const BREAKS_MAX = 10
 
 /** Downloads an object, and resumes at the same offset if the connection breaks. */

@@ -26,7 +26,9 @@ export type SavedSettings = z.infer<typeof savedSettingsSchema>
 export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
   Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapValue(args, flag)]))
 
-/** @param find gives the path of a file by its checksum */
+/**
+ * Collects the cluster settings and manifests for a backup. `find` returns the path of the file with a given checksum.
+ */
 export async function settingsToSave(
   kind: string,
   { manifests = [], server: { args } }: KubernetesSettings,

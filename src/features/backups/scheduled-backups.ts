@@ -68,8 +68,8 @@ export class ScheduledBackups {
     this.#wasReady ||= cluster.isReady
     if (!cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
-    // Retry missed uploads, unless a running backup will do so. Do not await them, so that they
-    // cannot delay a due backup.
+    // Retry failed uploads in the background, so that they cannot delay a scheduled backup. Skip this while a backup is
+    // being saved, because saving also retries the uploads.
     if (!this.#saver.isSaving) void this.#places.external.retryMissing(cluster)
     const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#state?.failure ?? null)
     if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_MS) return

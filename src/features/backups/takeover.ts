@@ -56,7 +56,7 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
     remarks: [
       ...lost.map(
         ({ name }) =>
-          `the backup lacks the manifest ${name}, which its server had not received yet: apply it again afterwards`,
+          `the backup lacks the manifest ${name}, which the server had not received when it saved the backup: reapply the manifest after the restore`,
       ),
       ...(unknown.length === 0
         ? []
@@ -84,7 +84,7 @@ function checkFixedFlags(
   if (differing.length === 0) return written(unknown, here)
   const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
   throw new BackupError(
-    `${what} is from a cluster with ${needed}, but this one has ${found}, which k3s accepts only when a cluster is created`,
+    `${what} is from a cluster with ${needed}, but this one has ${found}, and k3s cannot change these flags after a cluster is created`,
     `nothing was changed. Create the cluster again with ${needed} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
   )
 }

@@ -80,7 +80,7 @@ export function startBundles(options: BundlesOptions): Bundles {
     }
     const incompatibility = findIncompatibility(manifest, here)
     if (incompatibility !== null) {
-      const message = `${path} does not fit this machine: ${incompatibility.message}`
+      const message = `${path} is not compatible with this machine: ${incompatibility.message}`
       throw new ContentError('MUSTER_E_CONTENT_FILE', message, incompatibility.hint)
     }
     arriving = manifest
@@ -89,8 +89,7 @@ export function startBundles(options: BundlesOptions): Bundles {
     for (const { sha256, size } of filesOf(manifest)) if ((await content.find(sha256)) === null) bytes += size
     const next = withNext(manifest)
     const spare = bytesWithout(kept, next)
-    // If the disk is too full, delete the oldest bundle first, but only if deleting it frees enough
-    // space for the new one.
+    // If the new bundle does not fit on the disk, delete the oldest bundle first, if that frees enough space.
     await room(stateDirectory, bytes - spare, path)
     await room(stateDirectory, bytes, path).catch(() => keep(next))
     await room(stateDirectory, bytes, path)
@@ -169,10 +168,10 @@ export function startBundles(options: BundlesOptions): Bundles {
 }
 
 const ELSEWHERE =
-  'write NAME@sha256:DIGEST, as `muster bundle load` printed it, or ask the machine where the bundle was loaded'
+  'specify NAME@sha256:DIGEST as printed by `muster bundle load`, or run this command on the machine that loaded the bundle'
 const FULL = 'free some space on the file system of the state directory, then load the bundle again'
 
-/** Returns the total size of the retained files that the `next` bundles no longer include. */
+/** Returns the disk space that is freed by keeping only the `next` bundles instead of the `kept` bundles. */
 function bytesWithout(kept: readonly BundleManifest[], next: readonly BundleManifest[]): number {
   const wanted = new Set(next.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(kept.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))

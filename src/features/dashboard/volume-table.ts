@@ -7,7 +7,7 @@ import { type Html, withCode } from './markup.ts'
 const NEVER = html`<strong class="bad">never</strong>`
 const UNKNOWN = html`<span class="warn">unknown</span>`
 
-/** @param listing null if the daemon could not list the volumes */
+/** Renders the table of volumes. `listing` is null if the daemon could not list them. */
 export function volumeTable(listing: Listing | null, now: Date): Html {
   if (listing === null)
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`

@@ -56,7 +56,8 @@ export interface FactoryResetOptions {
 
 export interface FactoryReset {
   /**
-   * Stores the reset's random ID (`mark`). If it is null, only checks that a reset is possible. Throws NoResetError.
+   * Stores the reset's random ID (`mark`), or does a dry run if `mark` is null. Throws NoResetError if a reset is
+   * impossible.
    */
   prepare(mark: string | null): Promise<ResetMethod['kind']>
   /** Runs one reconcile pass. A background loop also calls this. */
@@ -103,14 +104,14 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     if (isRebooting || !isDue()) return
     if (orderedIn === null && options.resetMark() !== mark)
       throw new Error(
-        'it was offline so long that the cluster no longer knows whether it was removed for a reset',
+        'the machine was offline for so long that the cluster no longer knows whether its removal was part of a reset',
       )
     const erasing = resetMethodOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
       // would cause a reboot loop.
       await withdraw(erasing)
-      throw new Error('the machine has booted since, and its data is still there')
+      throw new Error('the machine has rebooted, but its data was not erased')
     }
     // A removed machine may already have deleted the current token, so fall back to the rejoin settings saved earlier.
     const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
@@ -123,8 +124,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   }
 
   /**
-   * False until any stale file that schedules an erase is deleted. Kairos resets and interrupted
-   * resets leave such a file.
+   * Whether the cleanup at startup is done. A Kairos reset or an interrupted reset can leave behind the file that
+   * schedules an erase, and that file must be deleted.
    */
   let isTidy = note !== null || way === null
   const look = (): Promise<void> =>
@@ -174,7 +175,7 @@ const failed = (why: string): HostProblem => ({
   code: 'reset.failed',
   severity: 'error',
   message: `this machine has left the cluster, but its factory reset failed: ${why}`,
-  hint: 'choose the reset in its boot menu, or install it again with `muster image serve --wipe`',
+  hint: 'select the reset entry in the boot menu, or reinstall the machine with `muster image serve --wipe`',
 })
 
 function methodOrNull(options: FactoryResetOptions): ResetMethod | null {

@@ -27,7 +27,7 @@ export async function carryOutPull(
   const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
   if (health === null) return failed('the machine does not report its disk usage')
-  if (!hasRoomForImages(health)) return failed('a disk of the machine is too full')
+  if (!hasRoomForImages(health)) return failed('one of the machine’s disks is too full')
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
     .then(

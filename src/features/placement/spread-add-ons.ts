@@ -83,7 +83,8 @@ const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
 /**
- * The label that Traefik's anti-affinity selects. k3s' default Traefik pod lacks it, and so can share a Node with ours.
+ * The pod label that Traefik's anti-affinity rule selects. The original Traefik pod from k3s lacks the label, so it
+ * does not keep the new replicas off its Node.
  */
 const SPREAD = { 'muster.dev/spread': 'traefik' }
 
@@ -145,8 +146,8 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
   // With a single server, keep k3s' defaults, which let the pod run on any Node.
   const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
-  // An omitted failurePolicy defaults to `reinstall` and overrides the chart's, so a failed upgrade would uninstall
-  // Traefik. `abort` is kept, because only an operator sets it.
+  // Copy the chart's failurePolicy, because the HelmChartConfig default, `reinstall`, would uninstall Traefik after a
+  // failed upgrade. Keep an existing `abort` policy, which an operator must have set.
   const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
   if (found === null && valuesContent === '') return []
   if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
@@ -197,7 +198,7 @@ export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   const isKeptApart =
     replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
   if (replicas === found.spec.replicas && isKeptApart) return []
-  // Adjust k3s' spread constraint: it counts old pods during a rolling update, so both new pods could share a Node.
+  // Make the topology spread constraint ignore old pods. Otherwise an update could put both new pods on one Node.
   const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
     matchLabelKeys: ['pod-template-hash'],
     ...rule,

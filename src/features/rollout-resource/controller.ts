@@ -136,7 +136,7 @@ class LeaderTerm {
     const { rollout: shown, beside, problems } = this.#options.status()
     // Skip this pass if an internal error left the rollout out of the status, because it would wrongly look finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // While `muster run --all` occupies the status field `rollout`, the OS rollout is reported in the field `beside`.
+    // Find the OS rollout. The status normally reports it as `rollout`, but as `beside` during `muster run --all`.
     const rollout = shown?.command === undefined ? shown : beside
     return {
       index,

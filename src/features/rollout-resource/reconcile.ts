@@ -39,9 +39,9 @@ export interface ReconcileStep {
   readonly status: RolloutStatus
   readonly next:
     | null
-    /** Prepare this image, and then reconcile again. */
+    /** Tells the controller to prepare this OS image, and then to reconcile again. */
     | { readonly kind: 'image'; readonly wanted: ImageRequest }
-    /** Send this command, and then reconcile again with its result. */
+    /** Tells the controller to send this command, and then to reconcile again with the result. */
     | {
         readonly kind: 'order'
         readonly command: Command
@@ -206,7 +206,9 @@ const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UN
 function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
   if (signatures.length > 0 && signatures.length !== references.length)
-    return { refused: `${references.length} images have ${signatures.length} signatures: give one for each` }
+    return {
+      refused: `the spec has ${references.length} images but ${signatures.length} signatures: specify one signature per image`,
+    }
   const source = references.find((word) => /^(?:docker|ref):/.test(word))
   if (source === undefined) {
     const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
@@ -226,7 +228,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
   return { version: version ?? image.version, images: image.images }
 }
 
-const DISTRIBUTION_BUSY = 'waiting for the rollout of Kubernetes to end'
+const DISTRIBUTION_BUSY = 'waiting for the Kubernetes rollout to finish'
 const isDistributionBusy = ({ rollout }: RolloutClusterState): boolean =>
   rollout?.kind === 'distribution' && rollout.state !== 'done'
 

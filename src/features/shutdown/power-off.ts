@@ -12,10 +12,7 @@ export interface PowerSwitch {
 }
 
 const COMMAND_MS = 20_000
-/**
- * systemd's default stop timeout. Services never get longer than this, even if `muster shutdown
- * --timeout` would allow it.
- */
+/** The upper limit for a service's stop timeout during a shutdown, in seconds. It equals systemd's default. */
 const STOP_MAX_S = 90
 
 /**

@@ -33,7 +33,7 @@ const RETURNING_POLL_MS = 2_000
  * The poll interval when no shutdown runs. Polling continues because restoring a backup can bring back cordoned Nodes.
  */
 const IDLE_POLL_MS = 60_000
-/** App alerts stay suppressed for this long after a shutdown, because all apps start at once. */
+/** How long app alerts stay suppressed when the cluster restarts after a shutdown, to give all apps time to start. */
 const APPS_START_MS = 5 * 60_000
 
 export class Shutdown {
@@ -111,7 +111,7 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
-    // Expire an earlier shutdown first, because after a stall this request may arrive before the loop has done so.
+    // Clear any expired shutdown before handling the request. The background loop normally does so, but may be delayed.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)

@@ -109,7 +109,7 @@ export class Unanswered extends VolumeError {
   override readonly name = 'Unanswered'
 
   constructor(machine: string) {
-    super(`${machine} does not answer`, '`muster status` shows whether it is alive')
+    super(`${machine} does not answer`, 'run `muster status` to check whether the machine is reachable')
   }
 }
 

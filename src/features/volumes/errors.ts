@@ -11,7 +11,7 @@ export class VolumeError extends HintedError {
   }
 }
 
-/** No consistent copy of the volume can be made. */
+/** The error that is thrown if no consistent copy of a volume can be made. */
 export class InconsistentCopy extends Error {
   override readonly name = 'InconsistentCopy'
 }

@@ -55,7 +55,11 @@ function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
     ]
   const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
   if (Number.isFinite(oldest))
-    yield ['muster_volume_backup_timestamp_seconds', 'The oldest of the volumes’ newest backups', oldest]
+    yield [
+      'muster_volume_backup_timestamp_seconds',
+      'Last backup time of the least recently backed-up volume',
+      oldest,
+    ]
 }
 
 /** Turns any error into an API response, so that operators see what Kubernetes, restic or a peer reported. */

@@ -24,8 +24,8 @@ export async function requireRoom(directory: string, bytes: number, purpose: Pur
   const lacking = bytes - (bavail - share * blocks) * bsize
   if (lacking <= 0 && ffree >= share * files) return
   throw new NoRoom(
-    `the disk of ${directory} lacks ${lacking > 0 ? inMebibytes(lacking) : 'inodes'}, since muster leaves ${Math.round(100 * share)} % of it free`,
-    'make room on that disk',
+    `the disk that holds ${directory} lacks ${lacking > 0 ? inMebibytes(lacking) : 'inodes'}, because muster keeps ${Math.round(100 * share)} % of it free`,
+    'free up space on that disk',
   )
 }
 

@@ -127,7 +127,7 @@ export class Volumes {
     })
   }
 
-  /** @param isBrief omits the hostPaths, which require reading all pods */
+  /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
   list(isBrief: boolean): Promise<Listing> {
     return this.withServer(async ({ api }) => {
       const { volumes, unsaved } = await readInventory(api)
@@ -230,8 +230,8 @@ export class Volumes {
   }
 
   /**
-   * Whether this machine runs volume jobs. Readiness is ignored, because a busy, unready server's
-   * API usually still works.
+   * Whether this machine runs volume jobs. Readiness is ignored, because the API of an overloaded server usually still
+   * works.
    */
   #isBackupServer(): boolean {
     const kind = this.#options.distribution()?.kind ?? 'none'

@@ -117,7 +117,7 @@ describe('the page', () => {
     await eventually(() =>
       expect(page.problems()).toMatchObject([{ code: 'page.address', severity: 'warning' }]),
     )
-    expect(page.problems()[0]?.message).toMatch(/another program listens there/)
+    expect(page.problems()[0]?.message).toMatch(/the port is already in use/)
     other.close()
     await opened('127.0.0.1', port)
     expect(page.problems()).toEqual([])

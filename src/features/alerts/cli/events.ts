@@ -115,8 +115,8 @@ async function eventsOfAllMachines(
   take: (event: ClusterEvent) => void,
   { remark, cluster }: Context,
 ): Promise<void> {
-  // The remote API uses one connection per request, so after a connection error the other machines
-  // can still be queried.
+  // With the remote API, a connection error affects only one machine's query, because each request has its own
+  // connection.
   const isRemote = cluster() !== null
   const { nodes } = await client.status()
   await Promise.all(

@@ -54,8 +54,8 @@ export async function archivesFor(
     const used = archive.images.filter((name) => named.has(name))
     if (used.length === 0)
       throw new UsageError(
-        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not name`,
-        'correct the image name or tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
+        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not reference`,
+        'correct the image name or tag. If a Helm chart or an operator generates the image name, add that name to the manifest as a comment',
       )
     if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
       throw new UsageError(
@@ -64,7 +64,7 @@ export async function archivesFor(
       )
     if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
       throw new UsageError(
-        `${file.name} is built for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
+        `${file.name} is built for ${joinNames(archive.architectures)}, but the cluster’s machines are ${joinNames(ofMachines)}`,
         `build the image with \`docker build --platform linux/${ofMachines[0]}\``,
       )
     const isOther = ({ sha256, images }: Archive) =>
@@ -129,7 +129,7 @@ async function untilOnMachines(
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `timed out waiting for the container images to reach ${lastLine}`,
-    'the manifest was not applied; the machines keep trying, so run the command again, or omit --image to skip the wait',
+    'the manifest was not applied. The machines keep trying to import the images: run the command again to wait longer, or omit --image to apply the manifest now',
   )
 }
 

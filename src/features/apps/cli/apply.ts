@@ -53,8 +53,7 @@ ${COMMAND_HELP} The output also contains "name", "sha256", "added" and "deleted"
 Examples:
   muster app apply shop.yaml
   muster app apply shop.yaml --image shop.tar
-  muster app apply https://get.example/v1.5/install.yaml --name till
-  helm template shop ./chart | muster app apply - --name shop --yes`
+  muster app apply https://get.example/v1.5/install.yaml --name till`
 
 export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
@@ -171,7 +170,7 @@ async function requireWhole(
   )
 }
 
-/** Returns the objects that the app has now, or null if no server can tell. */
+/** Returns the app's current Kubernetes objects, or null if they are unknown. */
 function objectsBefore(old: AppReport | undefined, given: GivenManifest): readonly AppObject[] | null {
   if (old === undefined) return []
   return old.sha256 === given.sha256 ? given.objects : old.objects
@@ -189,7 +188,7 @@ function refuseMistakenName(
   if (isOther)
     throw new UsageError(
       `an app named ${name} already exists, and has no objects in common with this manifest`,
-      `for a second app choose another --name; \`--name ${name}\` replaces the existing app, and deletes its objects`,
+      `to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined
   if (owner !== undefined)

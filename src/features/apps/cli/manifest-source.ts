@@ -74,7 +74,7 @@ function urlOf(source: string, checksum: string | undefined): URL {
     )
   if (url.protocol === 'http:' && checksum === undefined)
     throw new UsageError(
-      'a download over http:// can be modified in transit',
+      'an http:// URL requires a checksum, because the download can be modified in transit',
       'add --checksum with the SHA-256 of the file, or use https://',
     )
   return url
@@ -95,7 +95,9 @@ function checksumOf(value: string, fileName: string): string {
   )
 }
 
-/** Reads a file or pipe. It stops just past the size limit, so that the manifest parser reports the excess. */
+/**
+ * Reads a file or pipe. Reading stops just past the size limit, so that the parser can reject an oversized manifest.
+ */
 async function read(source: string, label: string, { io }: Context): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   let length = 0

@@ -56,7 +56,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     const names = apps.map((each) => each.name)
     const hint =
       names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
-    throw new CliError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
+    throw new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
   }
   const others = apps.filter((each) => each !== app)
   const heading = `Kubernetes deletes the objects of ${name}:`

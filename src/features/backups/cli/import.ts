@@ -111,7 +111,7 @@ function fileLines({ files }: ExistingBackup, server: string): string[] {
     '',
     ...(files.some(isMoved)
       ? [
-          `   Step 2 moves ${server} away: copy those in it to /etc/rancher/k3s, and change their arguments.`,
+          `   Step 2 moves ${server} away: copy the listed files that are in it to /etc/rancher/k3s, and update the arguments.`,
           '',
         ]
       : []),

@@ -105,7 +105,7 @@ async function restore(from: string, options: Options, context: Context): Promis
 }
 
 const FOLLOW =
-  'Follow it with `muster status --watch`, or wait for its end with `muster status --wait ready --timeout 15m`.'
+  'Follow the restore with `muster status --watch`, or wait for it with `muster status --wait ready --timeout 15m`.'
 
 /** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
 function versionStep(made: string | null, running: string | null): string | null {
@@ -114,8 +114,8 @@ function versionStep(made: string | null, running: string | null): string | null
   const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'
-  return `warning: ${made} made this backup, and ${running} runs here. Kubernetes can only read what its own minor version wrote, or the one before: ${fix}`
+  return `warning: ${made} made this backup, and ${running} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`
 }
 
 const questionOf = (backup: BackupDocument, now: Date): string =>
-  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. What was written to it since is lost, and the datastore is down for some minutes.`
+  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. All changes since that backup will be lost, and the datastore will be down for several minutes.`

@@ -27,7 +27,7 @@ export interface BackupSeen {
  * How long each server gets to save a due backup before the next server tries. This is enough for a large datastore.
  */
 export const BACKUP_TURN_MS = 5 * 60_000
-/** A due backup counts as overdue after this time, in which the servers have had one or two attempts each. */
+/** The grace period before a scheduled backup is reported as overdue. It gives each server one or two attempts. */
 export const BACKUP_LATE_MS = 6 * BACKUP_TURN_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
@@ -74,8 +74,8 @@ export function isOwnTurn(
 }
 
 /**
- * Whether this server uploads a backup. The server that saved it does if reachable, or else the
- * first reachable by name.
+ * Whether this server is responsible for uploading a backup. Normally the server that saved the backup uploads it. If
+ * that server is unreachable, the first reachable server in name order takes over.
  */
 export function sendsBackup(
   maker: string,
@@ -111,7 +111,8 @@ export function overdueMs(
   since: number,
   now: number,
 ): number | null {
-  // Check the latest scheduled time whose grace period is over. With short intervals, the very latest is never overdue.
+  // Check the most recent scheduled time whose grace period has ended. Checking only the last scheduled time would
+  // never report an overdue backup if the interval is shorter than the grace period.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
   const newest = newestOf(seen, now)
   return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest

@@ -83,7 +83,10 @@ interface Flag {
   readonly value: string | null
 }
 
-/** Parses the flags. k3s splits `--name=value` into two words, so a word with `=` is a value even if it has dashes. */
+/**
+ * Parses k3s' recorded arguments into flags. k3s records `--name=value` as two words, so any word that still contains
+ * `=` is a value, even if it starts with dashes.
+ */
 function flagsOf(args: readonly string[]): Flag[] {
   const flags: Flag[] = []
   for (const [i, arg] of args.entries()) {

@@ -121,8 +121,7 @@ function manifestOf(
   )
 }
 
-const AGAIN =
-  'fix this error, then run the same command again: it continues with the files that it already has'
+const AGAIN = 'fix this error, then run the same command again: files that were already downloaded are reused'
 
 interface BuildContext extends MakeBundleOptions {
   readonly work: string
@@ -185,7 +184,7 @@ async function download(
     { sha256, size: null, url, name: part.name.slice(0, 128) },
     {
       signal: AbortSignal.any([signal, abort.signal]),
-      // Fail at the first problem, because the content store would retry forever while the user waits.
+      // Abort the download at the first error, because it would otherwise be retried forever while the user waits.
       progress: ({ bytes, size, problem }) => {
         if (problem === null) options.onProgress(part, bytes, size)
         else abort.abort(new ContentError(problem.code, problem.message, AGAIN))

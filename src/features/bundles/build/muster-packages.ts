@@ -50,14 +50,14 @@ export function musterParts({ version, architectures, folders, program }: Packag
     const prefix = arch === ownArchitecture() ? prefixOf(program) : null
     if (prefix === null) {
       remarks.push(
-        `muster itself is missing for ${arch}: put ${tarball} beside the configuration, or name its folder with --from`,
+        `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,
       )
       continue
     }
     parts.push(part(tarball, { kind: 'installed', prefix }))
     if (!existsSync(join(prefix, 'lib/muster/carried')))
       remarks.push(
-        `the bundle gets muster as it is installed here, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
+        `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
   }
   return { parts, remarks }

@@ -55,11 +55,11 @@ export function addBundleMake(bundle: Command, context: Context): void {
     .argument('[config...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .summary('download what a cluster needs into one file')
     .description('Downloads everything that air-gapped machines need into one bundle file.')
-    .option('--k3s', 'include the official release of k3s, if the configuration names no download')
-    .option('--os <image>', 'also include this operating system; can be repeated', collectValues)
+    .option('--k3s', 'include the official k3s release if the configuration specifies no download')
+    .option('--os <image>', 'also include this OS image; can be repeated', collectValues)
     .option(
       '--arch <arch>',
-      'only for this architecture, such as amd64; can be repeated (default: all in the configuration)',
+      'include only this architecture, such as amd64; can be repeated (default: all in the configuration)',
       collectValues,
     )
     .option(
@@ -84,7 +84,7 @@ async function make(files: readonly string[], options: Options, context: Context
   const leaving = io.leaving()
   if (options.k3s && config.settings.cluster.distribution !== 'k3s')
     throw new UsageError(
-      `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
+      `--k3s is only valid for k3s clusters, but distribution.kind is ${config.settings.cluster.distribution}`,
       'omit --k3s, and specify the release in distribution.download',
     )
   const cluster = options.k3s
@@ -180,7 +180,7 @@ function partsToBundle(
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
-    `add --k3s, or set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
+    `add --k3s, or set version, download and images in the distribution section; see ${inManual('config/offline.yaml')} for an example`,
   )
 }
 

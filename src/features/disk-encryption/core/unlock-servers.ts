@@ -22,8 +22,8 @@ export interface Binding {
   /** The unlock server. */
   readonly keeper: UnlockServer
   /**
-   * This machine's node ID when it created the binding (`muster reset` changes the ID). Revoking
-   * that ID voids the binding.
+   * This machine's node ID at the time the key slot was bound. If that ID is revoked, the unlock server deletes its
+   * key.
    */
   readonly owner: string
   /** Identifies the unlock server's key that the passphrase is encrypted to. */
@@ -49,7 +49,7 @@ export interface ClusterView {
 
 /** How many agents a disk uses as unlock servers in addition to the cluster's servers, which may be on another LAN. */
 const AGENTS_MAX = 3
-/** Above this many bindings, those to unreachable unlock servers are dropped, because LUKS2 has only 32 key slots. */
+/** The number of Clevis bindings above which unreachable unlock servers are unbound. LUKS2 has only 32 key slots. */
 const BINDINGS_MAX = 16
 
 const whyLeft = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>

@@ -62,7 +62,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server`,
-      'make another machine a server first, with `muster node promote NAME`; or, to erase the whole cluster, choose the reset in each machine’s boot menu',
+      'make another machine a server first, with `muster node promote NAME`. To erase the whole cluster instead, select the reset entry in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
@@ -73,7 +73,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   if (options.yes === true) for (const line of effects) context.remark(line)
   else {
     const question = [
-      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, with the backups on it. Then it joins as a new agent.`,
+      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
       ...(way === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
       ...(role === 'server' && servers <= 3
         ? ['Until another machine is a server, the cluster cannot tolerate a server failure.']

@@ -9,7 +9,7 @@ import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.
 import type { MachineHealth } from '../../../core/status/health.ts'
 
 export const PULL_POD = 'muster-image-pull'
-/** The timeout of a pull allows for several gigabytes on a slow uplink. */
+/** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_MS = 60 * 60_000
 /** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */

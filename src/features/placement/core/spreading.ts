@@ -12,9 +12,11 @@ import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isKubernetesOwn } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
-/** Another machine must have been available for this long before a pod is evicted, in case it is flapping. */
+/**
+ * How long another machine must be available before a pod is evicted, so that pods are not moved to a flapping machine.
+ */
 const STEADY_MS = 60_000
-/** The longest time that a replacement pod which does not start can delay evictions for other apps. */
+/** How long to wait for an evicted pod's replacement to start before evicting pods of other apps. */
 const MOVE_MS = 2 * 60_000
 
 export interface SpreadState {
@@ -37,9 +39,7 @@ export interface SpreadAction {
   readonly pod: AppPod
 }
 
-/**
- * Whether no rollout or restore is running. Both move pods, so muster evicts no pods for rebalancing in the meantime.
- */
+/** Whether pods may be evicted for rebalancing. They may not during a rollout or restore, which already moves pods. */
 export const isCalm = (status: StatusDocument): boolean =>
   machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&

@@ -50,7 +50,8 @@ export function afterCall(
 }
 
 /**
- * Records a server's progress from its own shutdown request, because that server may power off before it can be polled.
+ * Records the shutdown stage that another server sent in its request, because that server may power off before the next
+ * poll.
  */
 export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee => ({
   ...server,

@@ -19,7 +19,7 @@ import type { StatusNode } from '../../../core/status/status.ts'
 
 /** When each stage ends, as a fraction of the timeout. The last quarter is for the servers' OS to power off. */
 const ENDS = { announce: 0.1, apps: 0.4, agents: 0.55, backup: 0.7, servers: 0.75, off: 1 } as const
-/** The backup is skipped if less than this time is left for it. */
+/** The minimum time that must remain during a shutdown for the datastore backup to be attempted. */
 const BACKUP_MIN_MS = 5_000
 
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
@@ -29,11 +29,11 @@ export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: Shutdown
 export const shutdownReportSchema = z.object({
   boot: z.string().max(64),
   now: z.number(),
-  /** Null unless the member is shutting down. */
+  /** The member's shutdown stage, or null if the member is not shutting down. */
   stage: stageSchema.nullable(),
   /** True if the member is a healthy server, which can stop the apps and save a backup. */
   isServing: z.boolean(),
-  /** Why the member refused the order, or failed to power off. */
+  /** Why the member rejected the shutdown request, or failed to power off. */
   stays: z.string().max(WARNING_MAX).nullable(),
 })
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
@@ -70,7 +70,8 @@ const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
   peers.filter(({ role }) => role === 'server')
 
 /**
- * Whether a majority of the servers is up. Datastore health is ignored, so that an etcd election is not a lost quorum.
+ * Whether a majority of the servers is up. Datastore health is ignored, because an etcd leader election would otherwise
+ * be mistaken for a loss of quorum.
  */
 function hasQuorum(view: ShutdownView): boolean {
   const others = otherServers(view)

@@ -25,11 +25,13 @@ export interface DatastoreBackups {
 const NAME = 'muster-saved-apps'
 const PATH = `${CONFIG_MAPS}/${NAME}`
 const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemonsets', 'batch/v1/cronjobs']
-/** The minimum time between two backups. */
+/** The minimum time between two datastore backups that app changes trigger. */
 const INTERVAL_MS = 2 * 60_000
-/** A backup that has not reached a destination after this long is made again. */
+/** The timeout after which a datastore backup is repeated if it has not reached every off-site destination. */
 const REPEAT_MS = 60 * 60_000
-/** How long a follower waits before it saves the datastore backup itself, in case the leader is too old to do so. */
+/**
+ * How long a follower waits before saving the datastore backup itself, in case the leader's release lacks this feature.
+ */
 const FOLLOWER_MS = 5 * 60_000
 
 const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
@@ -60,7 +62,7 @@ export class AppBackups {
   #workloads: readonly z.infer<typeof workloadSchema>[] = []
   /** What the newest datastore backup in each off-site destination is known to contain. */
   #saved: Record<string, Contents> | null = null
-  /** The backup that this server made, until all destinations have it. */
+  /** This server's latest datastore backup. It is reset to null once every off-site destination has a copy. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
   #madeAt = Number.NEGATIVE_INFINITY
   #outdatedSince: number | null = null
@@ -76,9 +78,7 @@ export class AppBackups {
       volumes.includes(this.#keyOf(volume)) ? place : [],
     )
 
-  /**
-   * After a datastore restore, forgets what the off-site backups contain, because the restored list may be out of date.
-   */
+  /** Clears the record of what the off-site backups contain, because a datastore restore may have made it stale. */
   noteRestore(): void {
     this.#wasRestored = true
     this.#saved = null

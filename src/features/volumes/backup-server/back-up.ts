@@ -39,7 +39,8 @@ export async function backUp(
   })
   const before = volume.record?.copies ?? []
   const own = copyIn(server.own, before)
-  // Keep only the off-site entries that have an error. An entry without one would claim to have the new backup already.
+  // Drop the healthy off-site locations from the volume's record, because listing them would imply that they already
+  // have the new backup. Keep the locations that have an error.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
   const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
@@ -122,7 +123,7 @@ export async function sourceOf(
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up`,
-      `${restore}; or, if it has the right data, \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
+      `${restore}. If the directory already has the correct data, reset its backup record instead with \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
     )
   return source
 }
@@ -157,12 +158,12 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
         { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
         signal,
       )
-      // This empty update throws if another job has taken over the volume, which discards the new restic snapshot.
+      // Check that no other job has taken over the volume. If one has, this throws and the new snapshot is discarded.
       await changeIfCurrent(server, volume, () => ({}))
       return saved
     }),
   )
-  if (snapshot === null) throw new Error(`${machine} has sent no backup`)
+  if (snapshot === null) throw new Error(`${machine} did not upload a backup`)
   const { kind, bytes, pausedMs } = given
   server.log('info', 'volume.saved', { claim, kind, bytes, pausedMs })
   const size = { bytes, baseline: about.baseline }

@@ -30,7 +30,8 @@ const RENEW_MS = 2_000
 const NO_SIZE = { bytes: 0 }
 const CLEAN_UP_MS = 60_000
 /**
- * A move repeats its copy while the app runs, until one pass takes less than this time or AHEAD_PASSES_MAX is reached.
+ * A volume move copies the running app's data in passes. It stops the app once a pass takes less than this time, or
+ * after AHEAD_PASSES_MAX passes.
  */
 const AHEAD_MS = 10_000
 const AHEAD_PASSES_MAX = 4
@@ -224,7 +225,7 @@ export class OrderRun {
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
         throw new VolumeError(
           'the pods that use the volume did not terminate in time',
-          'see `kubectl get pods`; if the app sets nodeName, scale it to 0 first',
+          'check `kubectl get pods`. If the pods set nodeName, scale their workload to 0 replicas first',
         )
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }
@@ -282,8 +283,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // Record a step from which a server that takes over also undoes the operation. Finishing it instead could lose
-      // writes, because the app is about to run on its old data again.
+      // Set the stored step back to `stop`, so that a server that takes over also rolls the operation back. Completing
+      // the operation could lose writes, because the app is about to restart on its old data.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>

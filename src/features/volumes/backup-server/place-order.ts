@@ -70,7 +70,7 @@ export async function placeOrder(
   )
   if (apart.length > 0)
     warnings.push(
-      `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and waits until then`,
+      `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
     )
   if (machineCalled(view, volume.machine)?.alive === false)
     warnings.push(
@@ -87,8 +87,8 @@ export async function placeOrder(
   }
   if (request.dryRun) return planned
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
-  // Notify the executing server first, because it runs only requests that were announced to it. This call also fails
-  // early if that server's muster version is too old.
+  // Notify the server that will run the operation before storing the request, because servers do not run unannounced
+  // requests. The call also fails early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === by))
     await server.call(peer, 'wake', null, signal)
   const order: Order = {
@@ -228,13 +228,13 @@ async function backupFor(
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
   const { backups, silent } = found
   const backup = choose(found)
-  const warnings = silent.map(({ name, why }) => `the backups on ${name} are not known: ${why}`)
+  const warnings = silent.map(({ name, why }) => `the backups on ${name} could not be listed: ${why}`)
   if (backup === null)
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       backups.length + silent.length > 0
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
-        : 'check that the servers have the folder or bucket in their configuration; to begin without data, delete the claim',
+        : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
     )
   const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
@@ -242,6 +242,7 @@ async function backupFor(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
     )
-  if (choose(found, true) !== backup) warnings.push('there is a newer live copy, which --live takes')
+  if (choose(found, true) !== backup)
+    warnings.push('there is a newer live copy, which you can select with --live')
   return { backup, warnings: [...warnings, ...doubts, ...notes] }
 }

@@ -10,7 +10,9 @@ import type { BackupServer, Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
 import type { Store } from './stores.ts'
 
-/** The share of the data that the daily check reads. That covers about three quarters of it in a month. */
+/**
+ * The percentage of a repository's data that the daily check samples. About 75 % of the data is read within a month.
+ */
 const READ_BACK_PERCENT = 5
 
 /** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */

@@ -80,7 +80,7 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
   const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
   if (awaited !== undefined)
     throw new VolumeError(
-      `the automatic restore waits until ${awaited.name} is ready for pods`,
+      `the automatic restore is waiting for the node ${awaited.name} to become Ready`,
       `to restore the volume now, run \`muster volume restore ${claim}\``,
     )
   await placeOrder(

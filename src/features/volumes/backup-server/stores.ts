@@ -56,7 +56,7 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
     const found = await checking
     checking = null
     if (found === null)
-      throw new MissingFolder(`${root} does not exist`, 'make that folder, or mount its disk')
+      throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
     return existsSync(at(key, claim).address) ? at(key, claim) : null
   }
   return {

@@ -23,7 +23,7 @@ export interface Elapsed {
   readonly sinceJob: number
 }
 
-/** Another server takes over a volume operation if its lease, normally renewed every few seconds, gets this old. */
+/** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
 const LEASE_MS = 120_000
 const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
@@ -72,8 +72,8 @@ export function backupServerOf(
 ): Machine | null {
   const hasRoom = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // A server whose disk was full retries after a delay, because servers of an older release may
-    // never take over from it.
+    // This server retries after a delay even if its disk was full, because servers that run an older release may never
+    // take over the backup.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
   const preferences: ((server: Machine) => boolean)[] = [

@@ -83,7 +83,10 @@ export const recordSchema = z.object({
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
-  /** The sequence number of the last backup. `baseline` is the size against which the next is checked for shrinkage. */
+  /**
+   * The last backup's sequence number. The next backup's size is compared with `baseline` to detect a volume that
+   * shrank.
+   */
   serial: z.number().optional(),
   baseline: z.number().optional(),
   /** The state of the newest backup in each backup location. The backup server comes first. */
@@ -93,7 +96,7 @@ export const recordSchema = z.object({
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
-  /** A new value aborts the scheduled backup that is running. */
+  /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
   /** The result of the last requested backup, restore or move. */
   outcome: outcomeSchema.nullable().default(null),
@@ -109,7 +112,7 @@ export interface LocalVolume {
   readonly policy: Policy
   /** The PersistentVolume. */
   readonly object: object
-  /** Null until a server has run a job for the volume. */
+  /** The volume's stored backup state, or null until a server has run a job for the volume. */
   readonly record: VolumeRecord | null
 }
 
@@ -120,7 +123,7 @@ export interface Machine {
   readonly address: string
   readonly isServer: boolean
   readonly alive: boolean
-  /** Kubernetes is running on the machine. */
+  /** Whether Kubernetes is running on the machine. */
   readonly isReady: boolean
   /** True if a taint keeps apps off this server. Such a server may exist only for quorum, and have a small disk. */
   readonly isTainted?: boolean
@@ -156,6 +159,6 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
 export const placesOf = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
 
-/** Changes with every order, takeover and cancellation, each of which supersedes the jobs that started earlier. */
+/** Returns a fencing token that changes whenever a volume operation is requested, taken over or cancelled. */
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`

@@ -13,7 +13,7 @@ export const snapshotIdSchema = z.string().regex(/^[0-9a-f]{64}$/)
 
 export const snapshotSchema = z.object({
   id: snapshotIdSchema,
-  /** Unix milliseconds by the backup server's clock. Copies in other repositories have the same value. */
+  /** The backup time in Unix milliseconds, by the backup server's clock. All copies of a backup have the same value. */
   at: z.number(),
   kind: copyKindSchema,
   bytes: z.number().min(0),
@@ -23,10 +23,14 @@ export const snapshotSchema = z.object({
   /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),
   cluster: z.string().max(128),
-  /** A sequence number that orders a claim's backups even if clocks are wrong. It is at least `at`. Absent in 0.3.0. */
+  /**
+   * A sequence number that orders a claim's backups even if clocks are wrong. It is never less than the timestamp `at`.
+   * Backups from muster 0.3.0 lack this field.
+   */
   serial: z.coerce.number<number>().optional(),
   /**
-   * The size of the previous usable backup, for detecting a volume that shrank. 0 accepts any size. Absent in 0.3.0.
+   * The size of the previous usable backup, used to detect a volume that shrank. A value of 0 disables the check.
+   * Backups from muster 0.3.0 lack this field.
    */
   baseline: z.coerce.number<number>().optional(),
 })
@@ -119,14 +123,14 @@ export function alternativesTo(
     ],
     notes: [
       ...mention(
-        'a backup of an earlier claim of this name',
+        'a backup of an earlier claim with the same name',
         (one) => !isLater(one) && one.volume !== chosen.volume,
       ),
       ...mention(
         'a backup with a later date from a wrong clock',
         (one) => !isLater(one) && one.at > chosen.at,
       ),
-      ...mention('a newer backup by another cluster', (one) => isLater(one) && !isOurs(one)),
+      ...mention('a newer backup from another cluster', (one) => isLater(one) && !isOurs(one)),
     ],
   }
 }

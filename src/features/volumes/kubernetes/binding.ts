@@ -13,7 +13,9 @@ import { persistentVolumeSchema } from '../../../host/observe/health/workload-sc
 const VOLUMES = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED = 'local.path.provisioner/selected-node'
-/** Deleting takes three requests, plus retries after conflicts with Kubernetes' controllers. */
+/**
+ * The maximum number of steps to delete a PersistentVolume. Three are needed, and the rest allow for conflict retries.
+ */
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
@@ -48,7 +50,7 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
       if (!hasStatus(error, 409)) throw error
     }
   }
-  throw new Error('Kubernetes does not delete the PersistentVolume')
+  throw new Error('could not delete the PersistentVolume after repeated attempts')
 }
 
 /**

@@ -84,7 +84,7 @@ export class Mirror {
     const wanted = await readTree(this.#volume, pace)
     if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax)
       throw new NoRoom(
-        'the volume is or contains a mount point, so its mirror would be on another disk; use a subdirectory of the mounted disk as the volume',
+        'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
     if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
@@ -141,7 +141,7 @@ export class Mirror {
       this.path,
     ]
     await runTool('rsync', args, { ...pace, input }).catch((error: unknown) => {
-      // Ignore that rsync is not installed, because a stale extended attribute is no reason to fail the backup.
+      // Continue if rsync is not installed, because a stale extended attribute should not fail the backup.
       if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
     })
   }
