@@ -3,7 +3,7 @@
 import { addAbortListener } from 'node:events'
 import { Readable } from 'node:stream'
 import * as z from 'zod'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
+import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type { Outage } from '../../core/status/apps/outages.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
@@ -22,13 +22,18 @@ const EVENTS_CALL = peerCall({
   item: z.unknown(),
 })
 
+const MUTED = no(
+  'this machine sends no alerts, because `backups.drill` is set',
+  'test the alerts on the live cluster',
+)
+
 export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
   const { config, status, origin } = context
   const delivery = startEventDelivery({
     ...context,
     directory: config.stateDirectory,
     history: context.driver.history,
-    webhook: config.events && { ...config.events, origin },
+    webhook: config.backups.isDrill ? null : config.events && { ...config.events, origin },
     outages: (): readonly Outage[] => watch.outages(),
     isQuiet: () => shutdown.isQuiet('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
@@ -41,7 +46,7 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
   return {
     stop: () => watch.stop().then(() => delivery.stop()),
     problems: delivery.problems,
-    routes: eventRoutes(context.ask, delivery.test),
+    routes: eventRoutes(context.ask, config.backups.isDrill ? async () => MUTED : delivery.test),
     peerCalls: [
       handleCall(EVENTS_CALL, ({ follow }, signal) =>
         follow ? followEvents(delivery, signal) : delivery.recent(),

@@ -4,7 +4,7 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
-import { BackupFolder } from './destination.ts'
+import { type BackupDestination, BackupFolder } from './destination.ts'
 import { ExternalCopies } from './external-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
@@ -16,6 +16,8 @@ export class BackupPlaces {
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
+  /** The configured folder and bucket. In a recovery drill they are read, but `external` copies nothing to them. */
+  readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
@@ -29,8 +31,13 @@ export class BackupPlaces {
     this.work = join(directory, 'work')
     this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
-    const destinations = [folder, this.s3].filter((place) => place !== null)
-    this.external = new ExternalCopies(destinations, this.local, settings.keep, options)
+    this.offSite = [folder, this.s3].filter((place) => place !== null)
+    this.external = new ExternalCopies(
+      settings.isDrill ? [] : this.offSite,
+      this.local,
+      settings.keep,
+      options,
+    )
   }
 
   /** Enables backup transfers from other servers. Call it once the peer-to-peer network has started. */
@@ -55,13 +62,13 @@ export class BackupPlaces {
   }
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {
-    const { local, external } = this
+    const { local, offSite } = this
     const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
-    if (cluster === null) return listBackups([own, ...external.places], [])
+    if (cluster === null) return listBackups([own, ...offSite], [])
     // An agent does not query the servers, because servers list their backups only to other servers.
     return isServer(cluster)
-      ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
-      : listBackups([own, ...external.places], cluster.servers)
+      ? listBackups([own, ...this.peersOf(cluster), ...offSite], [])
+      : listBackups([own, ...offSite], cluster.servers)
   }
 }
 

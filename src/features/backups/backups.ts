@@ -40,6 +40,8 @@ export interface BackupSettings {
   readonly usesDefault: boolean
   /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
+  /** In a recovery drill, the folder and the bucket are only read. */
+  readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
   readonly s3: Omit<S3Options, 'origin' | 'signal'> | null
@@ -113,6 +115,7 @@ export interface Backups {
   afterAppChange(): Promise<SavedBackup>
   /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
+  isDrill(): boolean
   /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -161,6 +164,7 @@ export function startBackups(options: BackupOptions): Backups {
       const names = usesDefault || schedule !== null ? places.external.places.map(({ name }) => name) : []
       return names.length > 0 && options.cluster()?.isOwnDatastore ? names : []
     },
+    isDrill: () => options.settings.isDrill,
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {

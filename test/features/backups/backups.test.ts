@@ -39,7 +39,15 @@ function ground(
   writeFileSync(join(directory, 'shop.yaml'), shop)
   const backups = startBackups({
     directory: join(directory, 'backups'),
-    settings: { schedule: null, usesDefault: false, keep: 2, folder: null, s3: null, ...changes },
+    settings: {
+      schedule: null,
+      usesDefault: false,
+      isDrill: false,
+      keep: 2,
+      folder: null,
+      s3: null,
+      ...changes,
+    },
     origin: { caFile: null, env: {} },
     distribution: {
       save: async (into) => {
