@@ -7,7 +7,7 @@ import { assertNever, type Millis, millis, type NodeId } from '../src/core/base/
 import type { Settings } from '../src/core/base/settings.ts'
 import type { FounderLevels } from '../src/core/consensus/level.ts'
 import type { Effect, Event } from '../src/core/events.ts'
-import type { KeptSilence } from '../src/core/membership/silence.ts'
+import type { KeptSilence } from '../src/core/membership/downtime.ts'
 import { type Durable, levelOfState, type NodeState } from '../src/core/state.ts'
 import { type AddressPart, createAddressPart } from './address.ts'
 import { createAnswers } from './answers.ts'

@@ -10,7 +10,7 @@ import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
-import { limitConcurrency } from '../host/base/turns.ts'
+import { limitConcurrency } from '../host/base/limit-concurrency.ts'
 import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/support/offline-support.ts'
 import {
   type ConfigOption,

@@ -12,7 +12,7 @@ import type { FounderLevels } from './consensus/level.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
-import type { KeptSilence } from './membership/silence.ts'
+import type { KeptSilence } from './membership/downtime.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
 import type {

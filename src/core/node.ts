@@ -88,7 +88,7 @@ import { acceptsMessageFrom, askToLeave, disconnectRevoked, notifyRemoved } from
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
 import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
 import { membershipDeadlines, startMembership, tickMembership } from './membership/server-replacement.ts'
-import { startSilence } from './membership/silence.ts'
+import { startSilence } from './membership/downtime.ts'
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'

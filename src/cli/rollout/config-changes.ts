@@ -2,7 +2,7 @@
 import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { limitConcurrency } from '../../host/base/turns.ts'
+import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { UsageError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import type { WithConfig } from '../image/with-config.ts'

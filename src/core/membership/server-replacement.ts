@@ -38,7 +38,7 @@ import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
 import { byFitness, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { sealServerSecret } from './secrets.ts'
-import { silentMs, trackDowntime } from './silence.ts'
+import { silentMs, trackDowntime } from './downtime.ts'
 
 export interface MembershipState {
   /** The leader term that this state belongs to. The state is reset when the term changes. */

@@ -10,7 +10,7 @@ import { type Distribution, startDistribution } from '../distribution/distributi
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
-import { k3sVersionQuerier } from '../distribution/kubernetes/program/holdings.ts'
+import { k3sVersionQuerier } from '../distribution/kubernetes/program/version-query.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'

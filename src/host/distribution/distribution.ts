@@ -17,7 +17,7 @@ import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernet
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
 import { ownArchitecture } from './kubernetes/program/elf.ts'
 import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
-import type { Holding, HoldingRequest } from './kubernetes/program/holdings.ts'
+import type { Holding, HoldingRequest } from './kubernetes/program/version-query.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
 import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { DOWNTIME_SAVE_MS, SILENCE_GAP_MAX_MS } from '../../../src/core/base/timing.ts'
-import { silentMs } from '../../../src/core/membership/silence.ts'
+import { silentMs } from '../../../src/core/membership/downtime.ts'
 import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../cast.ts'
 
 const MINUTE = 60_000

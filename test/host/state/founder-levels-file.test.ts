@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
-import { readFounderLevels, saveFounderLevels } from '../../../src/host/state/founder-levels-file.ts'
+import { readFounderLevels, saveFounderLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
 
 it('reads the saved founder levels, and none from a missing or damaged file', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-founders-'))

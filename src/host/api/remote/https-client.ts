@@ -9,7 +9,7 @@ import { connect, createSecureContext, type SecureContext, type TLSSocket } from
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { limitConcurrency } from '../../base/turns.ts'
+import { limitConcurrency } from '../../base/limit-concurrency.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'

@@ -20,7 +20,7 @@ import { readStarted } from '../start/last-start.ts'
 import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
 import { type Architecture, ownArchitecture } from './elf.ts'
 import type { ArtefactStore, FetchOptions } from './fetch.ts'
-import { type AskHoldings, type Holder, type Holding, type HoldingRequest, NO_HOLDING } from './holdings.ts'
+import { type AskHoldings, type Holder, type Holding, type HoldingRequest, NO_HOLDING } from './version-query.ts'
 import {
   fetchedEarlier,
   fromServers,

@@ -1,9 +1,9 @@
 /**
- * Stores how long other nodes had been unreachable when this daemon last ran (core/membership/silence.ts). The
+ * Stores how long other nodes had been unreachable when this daemon last ran (core/membership/downtime.ts). The
  * durations have their own file because earlier releases reject a state file with an unknown key.
  */
 import { join } from 'node:path'
-import { type KeptSilence, keptSilenceSchema } from '../../core/membership/silence.ts'
+import { type KeptSilence, keptSilenceSchema } from '../../core/membership/downtime.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 

@@ -3,7 +3,7 @@ import type { StatusDocument } from '../../../../../src/core/status/status.ts'
 import {
   k3sVersionQuerier,
   NO_HOLDING,
-} from '../../../../../src/host/distribution/kubernetes/program/holdings.ts'
+} from '../../../../../src/host/distribution/kubernetes/program/version-query.ts'
 import { readyStatus } from '../../../api/fixtures.ts'
 
 const VERSION = 'v1.33.10+k3s1'
