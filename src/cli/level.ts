@@ -78,6 +78,6 @@ async function raise(options: CommandOptions, context: Context): Promise<void> {
     return options.json ? context.printJson({ ok: true, message }) : context.print(message)
   }
   const lines = await checkRaise(LEVEL, options, context)
-  if (options.yes === true) for (const line of lines) context.remark(line)
+  if (options.yes === true) for (const line of lines) context.printNote(line)
   await confirmSendPrint({ verb: 'raise', level: LEVEL }, lines.join('\n'), options, context)
 }

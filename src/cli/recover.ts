@@ -69,7 +69,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
-  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.remark(line)
+  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
   if (options.dryRun) {
     if (options.json) context.printJson({ survey })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))

@@ -136,12 +136,12 @@ async function resetByDaemon(
   // Warn about leaving the cluster only on an agent. A server that is reset remains a member until the cluster removes
   // it.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
-    context.remark(line)
+    context.printNote(line)
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
   // find the volumes of another machine with the same name.
   const volumes =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
-  if (yes) for (const line of volumes) context.remark(line)
+  if (yes) for (const line of volumes) context.printNote(line)
   else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`

@@ -119,7 +119,7 @@ async function runAll(words: string[], options: Options, context: Context): Prom
   if (parsed.success) {
     await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows the command’s output.`)
+    if (!options.json) context.printNote(`\`muster${cluster} rollout output\` shows the command’s output.`)
     return
   }
   const [issue] = parsed.error.issues
@@ -172,19 +172,19 @@ async function run(words: readonly string[], options: Options, context: Context)
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
     if (isGone)
-      context.remark(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
+      context.printNote(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
     const end: LockEnd = isGone
       ? { returned: false }
       : await waitUntilReleased(request, attempt, settleMs, context)
     const { failedCheck } = end
-    if (failedCheck !== undefined) context.remark(`muster: after the command, ${failedCheck}`)
+    if (failedCheck !== undefined) context.printNote(`muster: after the command, ${failedCheck}`)
     if (options.json) context.printJson({ act: attempt, exitCode, ...end })
     context.end(exitCode === 0 && failedCheck !== undefined ? CHECK_FAILED : exitCode)
   } catch (error) {
     if (!(error instanceof Interrupted)) throw error
     if (options.json)
       context.printJson({ error: { code: 'MUSTER_E_NOT_RUN', message: error.message, hint: '' } })
-    context.remark(`muster: ${error.message}`)
+    context.printNote(`muster: ${error.message}`)
     context.end(INTERRUPTED)
   } finally {
     gated.shut()
@@ -317,7 +317,7 @@ async function explainWait(request: LockRequest, answer: CommandAnswer | null): 
   const isHeld = act !== null && why.includes(`act ${act.attempt} `)
   if (why === request.lastReason) return
   request.lastReason = why
-  request.context.remark(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
+  request.context.printNote(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
 }
 
 interface LockEnd {
@@ -334,7 +334,7 @@ async function waitUntilReleased(
 ): Promise<LockEnd> {
   let failedCheck: string | undefined
   const over = context.io.timeout(settleMs)
-  context.remark(
+  context.printNote(
     `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${attempt}`,
   )
   while (!over.aborted && !stop.aborted) {
@@ -345,7 +345,7 @@ async function waitUntilReleased(
     }
     await pause(POLL_MS, over, stop)
   }
-  context.remark(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
+  context.printNote(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }
 }
 

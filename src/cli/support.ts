@@ -58,7 +58,7 @@ async function support(
   options: ConfigOption & SocketOption,
   context: Context,
 ): Promise<void> {
-  const { io, print, remark } = context
+  const { io, print, printNote } = context
   const stem = `muster-support-${io.now().toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')}`
   const file = named ?? `${stem}.tar.gz`
   const leaving = io.leaving()
@@ -73,7 +73,7 @@ async function support(
       throw error
     })
   if (status === null) {
-    remark('no daemon answers on this machine, so the archive contains only local diagnostics')
+    printNote('no daemon answers on this machine, so the archive contains only local diagnostics')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
@@ -88,7 +88,7 @@ async function support(
       } catch (error) {
         if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
         missing.push({ name: node.name, why: error.message })
-        remark(`not in the archive: ${error.message}`)
+        printNote(`not in the archive: ${error.message}`)
       }
     }
     const limited = limitConcurrency(CONCURRENCY)

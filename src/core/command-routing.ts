@@ -403,15 +403,15 @@ function liveStateError(
   if (command.verb === 'config') {
     const { k3s } = command.settings
     const found = k3s == null ? null : settingsError(step, plan, k3s)
-    if (found !== null) return no(found.fault, found.hint)
+    if (found !== null) return no(found.message, found.hint)
     const back = k3s == null || command.allowDowngrade === true ? null : downgradeError(step, plan, k3s)
-    return back === null ? null : no(back.fault, back.hint)
+    return back === null ? null : no(back.message, back.hint)
   }
   if (command.verb === 'rollout' && command.to === 'rollback') {
     const older = olderSlotsError(state, plan)
     if (older !== null || command.keepDatastore === true) return older
     const found = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
-    if (found !== null) return no(found.fault, found.hint)
+    if (found !== null) return no(found.message, found.hint)
   }
   if (command.verb === 'rotate') return rotationError(step, plan)
   if (command.verb === 'raise') return raiseError(step, plan, command.level)
@@ -496,7 +496,7 @@ function guardedCommandErrorNow(
   node: NodeId,
 ): CommandAnswer | null {
   const error = commandLockError(step, plan, command, node)
-  return error === null ? null : no(error.fault, error.hint, error.later)
+  return error === null ? null : no(error.message, error.hint, error.later)
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {

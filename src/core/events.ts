@@ -8,11 +8,11 @@ import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
-import type { FounderLevels } from './consensus/level.ts'
+import type { BootstrapLevels } from './consensus/level.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
+import type { SavedDowntime } from './membership/downtime.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
-import type { KeptSilence } from './membership/downtime.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
 import type {
@@ -44,8 +44,8 @@ export interface NodeStart {
   /** The hardware IDs of the machine that created the state, or null if they are unknown. */
   readonly knownSigns?: HardwareIds | null
   /** How long other members had been unreachable when the daemon last ran. */
-  readonly silence?: KeptSilence | null
-  readonly founderLevels?: FounderLevels
+  readonly downtime?: SavedDowntime | null
+  readonly bootstrapLevels?: BootstrapLevels
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
   /** The reason why the state directory does not survive a reboot, or null if it does. */
@@ -90,7 +90,7 @@ export type Event =
   /** The daemon is stopping, so another server should take over the shared address. */
   | { readonly kind: 'address.leave' }
   /** The result of a `probe` effect. `silent` lists the nodes whose kubelet port timed out after PROBE_MS. */
-  | { readonly kind: 'probed'; readonly at: Millis; readonly silent: readonly NodeId[] }
+  | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
@@ -159,7 +159,7 @@ export type Effect =
    * Saves the format level that each initial member supports. This runs before `persist`, so that a crash cannot leave
    * a newly formed cluster on disk without these levels.
    */
-  | { readonly kind: 'founder-levels'; readonly levels: FounderLevels }
+  | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
   | { readonly kind: 'mesh'; readonly order: MeshOrder }
@@ -177,7 +177,7 @@ export type Effect =
   | { readonly kind: 'serving'; readonly order: ServingOrder | null }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
-  | { readonly kind: 'silence'; readonly silence: KeptSilence }
+  | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }
   /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */

@@ -25,7 +25,7 @@ export const artefactSchema = z.strictObject({
 export type Artefact = Readonly<z.infer<typeof artefactSchema>>
 
 /** Another member's download progress for a file, as last reported. */
-export interface FileHolder {
+export interface FilePeer {
   readonly id: NodeId
   /** How many bytes the member has, counted from the start of the file. */
   readonly bytes: number
@@ -58,7 +58,7 @@ export interface SourceView {
   /** When the origin may be tried again after a failure; null if there is no origin. */
   readonly originAt: Millis | null
   /** The members that have reported their progress, except those that sent corrupt data. */
-  readonly others: readonly FileHolder[]
+  readonly others: readonly FilePeer[]
   readonly isComplete: boolean
 }
 
@@ -86,7 +86,7 @@ export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[
  */
 export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
-  const isStalled = ({ movedAt }: FileHolder): boolean => now - movedAt >= CONTENT_STALL_MS
+  const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
   // Find the peers that have more of the file. The current source stays eligible unless its own download has stalled.
   const ahead = others.filter(
@@ -125,18 +125,15 @@ export function chooseSource(view: SourceView): FileSource {
  */
 function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
-  const isSoon = (other: FileHolder): boolean =>
+  const isSoon = (other: FilePeer): boolean =>
     other.follows && other.followers === 0 && !other.isFar && !other.isSlow && bytes - other.bytes < rest
   return isPatient && others.some((other) => isSoon(other) && now - other.movedAt < CONTENT_STALL_MS)
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
-function bestOf(
-  holders: readonly FileHolder[],
-  { self, sha256, source }: SourceView,
-): FileHolder | undefined {
+function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceView): FilePeer | undefined {
   const free = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
-  const rank = ({ isSlow, followers, isWhole }: FileHolder): number =>
+  const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
   const least = Math.min(...free.map(rank))
   const equals = free.filter((holder) => rank(holder) === least)
@@ -151,7 +148,7 @@ function bestOf(
 }
 
 /** Whether this node may start downloading. Competing nodes start in hash order, DOWNLOAD_STAGGER_MS apart. */
-function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
+function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true
   const place = originOrder(sha256, [self, ...able]).indexOf(self)

@@ -35,7 +35,7 @@ import {
   voterConnected,
 } from './consensus/heartbeats.ts'
 import { farServers } from './consensus/latencies.ts'
-import { storeFounderLevels } from './consensus/level.ts'
+import { storeBootstrapLevels } from './consensus/level.ts'
 import { isAnyUnreachable } from './consensus/mesh-paths.ts'
 import { beginRecall, keepSignatures, recallDeadlines, recallFrom, tickRecall } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
@@ -85,10 +85,10 @@ import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts
 import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { acceptsMessageFrom, askToLeave, disconnectRevoked, notifyRemoved } from './membership/departure.ts'
+import { restoreDowntime } from './membership/downtime.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
 import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
 import { membershipDeadlines, startMembership, tickMembership } from './membership/server-replacement.ts'
-import { startSilence } from './membership/downtime.ts'
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
@@ -148,14 +148,14 @@ export function start(
     heard: new Map(),
     gossip: startGossip(now, durable.seq),
     founding: { ...startBootstrap(now), problems: (given.preflight ?? []).filter(blocksBootstrap) },
-    founderLevels: new Map(given.founderLevels),
+    bootstrapLevels: new Map(given.bootstrapLevels),
     recover: startRecover(),
     joining: startJoining(now),
     membership: startMembership(now),
-    silence: startSilence(now, given.silence ?? null, given.wallMs),
+    downtime: restoreDowntime(now, given.downtime ?? null, given.wallMs),
     commands: startCommands(),
     errand: startGuardedCommand(),
-    errands: new Map(),
+    lockQueue: new Map(),
     clones: startClones(),
     sharedProblems: startSharedProblems(now),
     secrets: startSecrets(now),
@@ -369,7 +369,7 @@ function finish(step: Step): Effect[] {
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
   showAll(step)
   storeHardware(step)
-  storeFounderLevels(step)
+  storeBootstrapLevels(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
   return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }

@@ -29,11 +29,11 @@ import type { GuardedCommandState } from './guarded-commands/phase.ts'
 import type { GuardedCommandQueue } from './guarded-commands/queue.ts'
 import type { LockState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
+import type { DowntimeState } from './membership/downtime.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import { hardwareIdsSchema } from './membership/hardware-ids.ts'
 import type { SecretsState } from './membership/secrets.ts'
 import type { MembershipState } from './membership/server-replacement.ts'
-import type { SilenceState } from './membership/downtime.ts'
 import type { OsState } from './os/os-phase.ts'
 import { causeSchema } from './plan/causes.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
@@ -226,14 +226,14 @@ export interface NodeState extends StateOfGeneration {
   gossip: GossipState
   founding: BootstrapState
   /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
-  founderLevels: ReadonlyMap<NodeId, number>
+  bootstrapLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
   joining: JoiningState
   readonly membership: MembershipState
-  readonly silence: SilenceState
+  readonly downtime: DowntimeState
   readonly commands: CommandState
   errand: GuardedCommandState
-  readonly errands: GuardedCommandQueue
+  readonly lockQueue: GuardedCommandQueue
   readonly clones: CloneState
   readonly sharedProblems: SharedProblemsState
   readonly secrets: SecretsState

@@ -103,7 +103,7 @@ items:
     ['a bomb of merges', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
   ] as const)('refuses %s, and names the file', ([, text, cause]) => {
     const reading = read(text)
-    expect(reading).toMatchObject({ kind: 'fault', message: expect.stringMatching(/^app\.yaml /) })
+    expect(reading).toMatchObject({ kind: 'error', message: expect.stringMatching(/^app\.yaml /) })
     expect(JSON.stringify(reading)).toMatch(cause)
   })
 })

@@ -102,7 +102,7 @@ describe('after a power cut between the genesis and the first entry', () => {
     for (const actor of stage.actors) {
       expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
       stage.switchOff(actor)
-      if (losesLevels) actor.founderLevels = []
+      if (losesLevels) actor.bootstrapLevels = []
     }
     stage.drop = () => false
     for (const actor of stage.actors.slice(0, 2)) stage.switchOn(actor)

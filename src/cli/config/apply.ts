@@ -83,7 +83,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
       )
   warningAdvice(advice, context)
   if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
-    context.remark(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
+    context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted)
   const fromFile = changesBetween(current, kept)
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
@@ -93,7 +93,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
     const more = { changes: plannedChanges(current, wanted, unsaid) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
-      context.remark(
+      context.printNote(
         `Reset to defaults, because no file sets them: ${resets.flatMap(settingChangeLines).join('; ')}`,
       )
     return
@@ -136,7 +136,7 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
   if (cluster.networkId === undefined && token.token.pin === null)
-    context.remark(
+    context.printNote(
       'The daemon is too old to verify that the token belongs to this cluster, so only the token’s network name was checked.',
     )
 }

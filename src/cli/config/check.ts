@@ -49,7 +49,7 @@ async function checkOwnFile(): Promise<string[]> {
   const judged = document && (await judge(reviewMachineConfig(document), '/'))
   faults.push(...(judged?.faults ?? []))
   if (faults.length > 0) throw new ConfigError(faults)
-  return judged?.remarks.map(errorLine) ?? []
+  return judged?.warnings.map(errorLine) ?? []
 }
 
 function isAboutMachines(file: string): boolean {

@@ -42,6 +42,6 @@ export async function checkVersionChange(
       `an older minor version may be unable to read the current datastore: stay with ${newer}, or use a later release`,
     )
   const back = downgradeIn(current, wanted, running)
-  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.fault, back.hint)
-  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.fault}.`] }
+  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.message, back.hint)
+  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.message}.`] }
 }

@@ -17,10 +17,10 @@ import { CliError } from '../framework/errors.ts'
 
 interface ReleaseEdits {
   readonly edits: readonly SettingEdit[]
-  readonly remark: string | null
+  readonly note: string | null
 }
 
-const NOTHING: ReleaseEdits = { edits: [], remark: null }
+const NOTHING: ReleaseEdits = { edits: [], note: null }
 
 export async function downloadsOfRelease(
   { k3s, distribution }: ClusterSettings,
@@ -38,12 +38,12 @@ export async function downloadsOfRelease(
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,
-      remark: `Machines that do not have ${version} download it from a server in the cluster, or otherwise from the official release.`,
+      note: `Machines that do not have ${version} download it from a server in the cluster, or otherwise from the official release.`,
     }
   }
   if (before === null || k3s.artefacts.length === 0) {
-    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
-    return { edits: [], remark }
+    const note = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
+    return { edits: [], note }
   }
   const next = new ReleaseFiles(before, version, distribution, context)
   const download: Record<string, object> = {}
@@ -56,7 +56,7 @@ export async function downloadsOfRelease(
         ? []
         : [{ kind: 'set' as const, key: 'distribution.images', value: JSON.stringify(images) }]),
     ],
-    remark: null,
+    note: null,
   }
 }
 
@@ -113,7 +113,7 @@ class ReleaseFiles {
     const found = checksumIn(await fetched, fileNameOf(url))
     if ('sha256' in found) return found.sha256
     throw this.#refused(
-      `the list of checksums of ${this.#version} ${found.fault} for ${JSON.stringify(fileNameOf(url))}`,
+      `the list of checksums of ${this.#version} ${found.error} for ${JSON.stringify(fileNameOf(url))}`,
     )
   }
 

@@ -117,7 +117,7 @@ export async function requireAccepted(
 ): Promise<void> {
   const missing = await missingLevel(command, context.connect(options))
   if (missing !== null)
-    context.remark(
+    context.printNote(
       `This needs format level ${missing}. Without --dry-run, muster asks whether to raise the cluster’s format level.`,
     )
   const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
@@ -169,7 +169,7 @@ export async function levelLines(
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
   const level = await missingLevel(command, context.connect(options))
   if (level !== null)
-    context.remark(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
+    context.printNote(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
 }
 
 /** The maximum number of machine names that a hint lists. */

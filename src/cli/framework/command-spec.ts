@@ -99,7 +99,7 @@ export function addClusterCommand(
       isAsked || options.yes
         ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
         : []
-    if (!isAsked) for (const line of effects) context.remark(line)
+    if (!isAsked) for (const line of effects) context.printNote(line)
     const whole = question === null ? null : [question, ...effects].join('\n')
     await confirmSendPrint(
       spec.command(command.args, given),

@@ -19,7 +19,8 @@ export async function sendWhenPossible(
   let answer = await sendCommand(command, options, context)
   let shown: string | null = null
   while (isTemporaryRefusal(answer) && !deadline.aborted) {
-    if (answer.message !== shown) context.remark(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    if (answer.message !== shown)
+      context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     shown = answer.message
     await sleep(RETRY_MS)
     answer = await sendCommand(pinned(command, nodes), options, context)

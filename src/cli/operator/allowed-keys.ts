@@ -110,7 +110,7 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   refuseLockout(operators, after.operators, context)
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
   await change({ before, after }, question, 'removed', key, options, context)
-  context.remark(
+  context.printNote(
     'If a configuration file lists this key under `operators`, remove it there too. Otherwise `muster config apply` authorizes the key again.',
   )
 }

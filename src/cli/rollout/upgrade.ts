@@ -182,7 +182,7 @@ async function withConfigs(planned: PlannedUpgrade, options: Options, context: C
     files.map(({ file }) => file),
     context.connect(options),
   )
-  for (const line of configChangesLines(config)) context.remark(line)
+  for (const line of configChangesLines(config)) context.printNote(line)
   return { planned: { ...planned, files }, config }
 }
 
@@ -303,7 +303,7 @@ export async function resolveTarget(
   const made: OsRelease[] = []
   for (const { file, ...wanted } of files) {
     const sent = await sendFile(file, wanted.signature !== null, client, context)
-    context.remark(
+    context.printNote(
       file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
     )
     const answer = await client.image({ ...wanted, source: sent })
@@ -319,7 +319,7 @@ export async function resolveTarget(
     return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
   if (source === null) return target
   if (!source.startsWith('ref:'))
-    context.remark(`resolving ${source} and building the image, which can take several minutes`)
+    context.printNote(`resolving ${source} and building the image, which can take several minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
   const answer = await client.image(wanted)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)

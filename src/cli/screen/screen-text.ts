@@ -17,7 +17,7 @@ export interface ScreenFacts {
   readonly muster:
     | { readonly kind: 'running'; readonly status: StatusDocument }
     | { readonly kind: 'starting' }
-    | { readonly kind: 'away' | 'silent'; readonly why: Explanation }
+    | { readonly kind: 'away' | 'unresponsive'; readonly why: Explanation }
   /** The first error from applying the cloud-config, if any. */
   readonly cloudConfig: Explanation | null
 }

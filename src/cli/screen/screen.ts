@@ -55,7 +55,7 @@ async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<Scr
   } catch (error) {
     if (error instanceof NoDaemonError) return serviceState()
     const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
-    return { kind: 'silent', why: { message, hint } }
+    return { kind: 'unresponsive', why: { message, hint } }
   }
 }
 

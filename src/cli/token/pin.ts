@@ -61,7 +61,7 @@ async function pin(options: Options, context: Context): Promise<void> {
   if (options.json)
     context.printJson({ token: text, expect: pinned.expect, network: pinned.network, pin: pinned.pin })
   else context.print(text)
-  context.remark(
+  context.printNote(
     `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
   )
 }

@@ -60,7 +60,7 @@ async function rotate(options: Options, context: Context): Promise<void> {
   const token = await tokenAfter(generation, client)
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))
-  context.remark(
+  context.printNote(
     'This is a secret. Add the new token to the configuration of every machine, including machines that join later.',
   )
   context.print(token)

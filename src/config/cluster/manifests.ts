@@ -54,7 +54,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
         : { bytes: Buffer.from(content), source: `the content of ${kept}` }
     if (own === null) return []
     const reading = readManifest(own.bytes, own.source)
-    if (reading.kind === 'fault') {
+    if (reading.kind === 'error') {
       bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }

@@ -84,7 +84,7 @@ export function readKairosBlocks(
     }
     // Treat an empty string as unset, as Kairos does.
     const isSet = found !== undefined && found.value !== ''
-    const message = isSet ? entry.fault(found.value) : null
+    const message = isSet ? entry.validate(found.value) : null
     if (message !== null)
       errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
     const value = isSet && message === null ? found.value : undefined

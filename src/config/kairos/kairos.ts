@@ -92,7 +92,7 @@ export interface KairosEntry {
   readonly becomes: string | null
   /** Whether Kairos would ignore this key, given the settings read so far. */
   isIdle?(draft: KairosDraft): boolean
-  fault(value: unknown): string | null
+  validate(value: unknown): string | null
   /** Translates the Kairos key's value to muster settings in `draft`. `value` is undefined if the key is not set. */
   take(value: unknown, draft: KairosDraft, warn: Warn): void
 }
@@ -107,7 +107,7 @@ function entry<T>(
   return {
     key,
     becomes,
-    fault: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
+    validate: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
     take: (value, draft, warn) =>
       take(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
   }
@@ -281,7 +281,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   {
     key: 'p2p.auto.ha.external_db',
     becomes: 'distribution.external_db',
-    fault: (value) => (typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore'),
+    validate: (value) =>
+      typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore',
     take: (value, draft) => {
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },

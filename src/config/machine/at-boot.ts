@@ -36,7 +36,7 @@ export const appliesCloudConfig = (root: string): boolean => existsSync(join(roo
 
 export interface Machine {
   readonly root: string
-  readonly cards: readonly NetworkInterface[]
+  readonly interfaces: readonly NetworkInterface[]
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
   isKnown(): boolean
   /** If true, the network settings of the previous boot are used, because netplan rejected the current settings. */
@@ -118,8 +118,8 @@ function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIss
 const loginPart = (all: object): MachineConfig =>
   Object.fromEntries(Object.entries(all).filter(([key]) => LOGIN_KEYS.includes(key)))
 
-function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig): void {
-  const netplan = netplanOf(network, cards)
+function writeNetwork({ root, interfaces }: Machine, { network = {} }: MachineConfig): void {
+  const netplan = netplanOf(network, interfaces)
   if (netplan === null) rmSync(join(root, NETPLAN), { force: true })
   else write(join(root, NETPLAN), netplan)
 }
@@ -140,9 +140,9 @@ function write(path: string, content: object): void {
 }
 
 /** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void {
+function rename({ root, interfaces, isKnown }: Machine, config: MachineConfig): void {
   const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
-  const name = nameOf(config, id, cards)
+  const name = nameOf(config, id, interfaces)
   const isGenerated = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
   if (name === null || !isGenerated || isKnown()) return
   for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname'])

@@ -34,10 +34,10 @@ const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
 export async function judge(
   { document, config, written, unread }: MachineReview,
   root: string,
-): Promise<Pick<MachineReview, 'faults' | 'remarks'>> {
+): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
   const { network = {} } = config
   const netplans = machinesIn(network)
-    .flatMap((cards) => netplanOf(network, cards) ?? [])
+    .flatMap((interfaces) => netplanOf(network, interfaces) ?? [])
     .map(yamlFor)
   const { stdout, stderr } = await execa(
     'unshare',
@@ -54,7 +54,7 @@ export async function judge(
     const message = `netplan and cloud-init could not check the cloud-config: ${stderr.split('\n').at(-1)}`
     return {
       faults: [],
-      remarks: [
+      warnings: [
         {
           ...NOWHERE,
           file: document.file,
@@ -90,7 +90,7 @@ export async function judge(
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
   const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
   const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
-  return { faults: errors, remarks: isSure ? [] : cloudInitErrors }
+  return { faults: errors, warnings: isSure ? [] : cloudInitErrors }
 }
 
 /**
@@ -101,10 +101,10 @@ export async function judge(
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])
-  const cards = entries.flatMap(({ name, card }) =>
-    card === null ? [] : { name, address: card, own: namesOn(entries, [card]).difference(everywhere) },
+  const interfaces = entries.flatMap(({ name, mac }) =>
+    mac === null ? [] : { name, address: mac, own: namesOn(entries, [mac]).difference(everywhere) },
   )
-  return [[], ...cards.map(({ own }) => cards.filter((other) => !own.isDisjointFrom(other.own)))]
+  return [[], ...interfaces.map(({ own }) => interfaces.filter((other) => !own.isDisjointFrom(other.own)))]
 }
 
 /** Parses only the first line of a netplan error, because later lines quote the file and may show a Wi-Fi password. */

@@ -13,10 +13,12 @@ export interface NetworkInterface {
 export function nameOf(
   { hostname }: MachineConfig,
   machineId: string,
-  cards: readonly NetworkInterface[],
+  interfaces: readonly NetworkInterface[],
 ): string | null {
   if (typeof hostname === 'string') return `${hostname}-${machineId.slice(0, 4)}`
-  const found = Object.entries(hostname ?? {}).find(([card]) => cards.some(({ address }) => address === card))
+  const found = Object.entries(hostname ?? {}).find(([mac]) =>
+    interfaces.some(({ address }) => address === mac),
+  )
   return found?.[1] ?? null
 }
 
@@ -30,22 +32,22 @@ const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metr
  * Returns the netplan configuration for this machine's interfaces, or null if no entry applies. Without this filter,
  * netplan would also create other machines' bonds and bridges, with their IP addresses.
  */
-export function netplanOf(network: Network, cards: readonly NetworkInterface[]): object | null {
+export function netplanOf(network: Network, interfaces: readonly NetworkInterface[]): object | null {
   const entries = entriesOf(network)
   const here = namesOn(
     entries,
-    cards.map(({ address }) => address),
+    interfaces.map(({ address }) => address),
   )
   // netplan can match a Wi-Fi interface only by name, not by MAC address.
-  const interfaceName = ({ section, card }: NetworkEntry): string | undefined =>
-    section === 'wifis' ? cards.find(({ address }) => address === card)?.name : undefined
+  const interfaceName = ({ section, mac }: NetworkEntry): string | undefined =>
+    section === 'wifis' ? interfaces.find(({ address }) => address === mac)?.name : undefined
   const names = new Map(
     entries
       .filter(({ name }) => here.has(name))
       .map((entry) => [entry.name, interfaceName(entry) ?? entry.name]),
   )
   const sections: Record<string, Record<string, object>> = {}
-  for (const [index, { section, name, settings, lower, addresses, card, isInternal }] of entries.entries()) {
+  for (const [index, { section, name, settings, lower, addresses, mac, isInternal }] of entries.entries()) {
     const called = names.get(name)
     if (called === undefined) continue
     const { dhcp4 = false, routes = [], parameters, link } = settings
@@ -61,7 +63,7 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
           (dhcp4 || addresses.some((each) => !each.includes(':'))) && {
             routes: [...routes, fallbackRoute(index)],
           }),
-        ...(section === 'wifis' && card !== null && { match: undefined }),
+        ...(section === 'wifis' && mac !== null && { match: undefined }),
         ...(link === undefined ? below.length > 0 && { interfaces: below } : { link: below[0] }),
         ...(parameters?.primary !== undefined &&
           lower.includes(parameters.primary) && {

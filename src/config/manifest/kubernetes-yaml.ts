@@ -15,7 +15,7 @@ export interface ManifestIssue {
 
 type YamlDocument =
   | { readonly value: unknown; readonly line: number; readonly warnings: readonly ManifestIssue[] }
-  | { readonly fault: ManifestIssue }
+  | { readonly error: ManifestIssue }
 
 const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
@@ -46,15 +46,15 @@ function readDocument(text: string, firstLine: number): YamlDocument {
     const lineOf = (offset = 0): number => firstLine + lines.linePos(offset).line - 1
     if (error !== undefined) {
       const message = `is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
-      return { fault: { message, hint: 'check indentation, quotes and brackets at this line' } }
+      return { error: { message, hint: 'check indentation, quotes and brackets at this line' } }
     }
     const { errors, warnings } = inspect(document, lineOf)
-    if (errors[0] !== undefined) return { fault: errors[0] }
+    if (errors[0] !== undefined) return { error: errors[0] }
     const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
     const message = `cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
-    return { fault: { message, hint: 'replace the YAML aliases with their values' } }
+    return { error: { message, hint: 'replace the YAML aliases with their values' } }
   }
 }
 

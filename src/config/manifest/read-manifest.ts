@@ -33,7 +33,7 @@ export type ManifestReading =
       readonly objects: readonly ManifestObject[]
       readonly warnings: readonly ManifestIssue[]
     }
-  | ({ readonly kind: 'fault' } & ManifestIssue)
+  | ({ readonly kind: 'error' } & ManifestIssue)
 
 /** Parses and validates a manifest. `source` is the manifest's path or URL, and is the prefix of every message. */
 export function readManifest(bytes: Uint8Array, source: string): ManifestReading {
@@ -41,7 +41,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     message: `${source} ${message}`,
     hint,
   })
-  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'fault', ...named(issue) })
+  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...named(issue) })
   if (bytes.length > MANIFEST_BYTES_MAX) return refuse(TOO_LARGE)
   const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
@@ -53,7 +53,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
   const warnings: ManifestIssue[] = [pasteError(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
-    if ('fault' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.fault)
+    if ('error' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.error)
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1

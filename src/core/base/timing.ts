@@ -164,7 +164,7 @@ export const FAILOVER_END_MS = 8 * 60_000
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
 /** The polling interval for the apps that a rollout waits for. */
-export const APPS_LOOK_MS = 2_000
+export const APPS_POLL_MS = 2_000
 /** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
@@ -187,14 +187,14 @@ export const FULL_RATE_HEARTBEATS_MAX = 128
 /** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
 export const FACTS_REPEAT_MS = 10_000
 /** A disconnected node counts as unreachable this long after its last message. */
-export const SILENT_MS = 3_000
+export const UNREACHABLE_AFTER_MS = 3_000
 /** A connected node counts as unreachable this long after its last message. This exceeds heartbeat intervals. */
-export const CONNECTED_SILENT_MS = 6_000
+export const CONNECTED_TIMEOUT_MS = 6_000
 /**
  * A connected agent in a large cluster counts as unreachable after this time. Every change of reachability is
  * broadcast, so a shorter timeout could turn brief congestion into a flood of updates that causes more congestion.
  */
-export const LARGE_CLUSTER_SILENT_MS = 10_000
+export const LARGE_CLUSTER_TIMEOUT_MS = 10_000
 /** How long a node has to reconnect before it counts as unreachable. */
 export const RECONNECT_MS = 2_000
 /** How long a joining node waits before it asks the next server. */
@@ -264,7 +264,7 @@ export const ISOLATED_GAP_MS = 10_000
  * A local etcd member that reported having no leader is assumed to still have none for this long if it stops answering.
  * Such gaps are normal, because k3s exits and etcd answers slowly while there is no quorum.
  */
-export const DATASTORE_SILENT_MS = 30_000
+export const DATASTORE_GAP_MAX_MS = 30_000
 /** How long `muster run` waits for approval before the daemon reports which servers have not approved. */
 export const GUARDED_COMMAND_ASK_MS = 6_000
 /** The disruption lock is released if `muster run` leaves it unused for this long, which allows for a slow start. */
@@ -272,7 +272,7 @@ export const GUARDED_COMMAND_ABANDONED_MS = 15_000
 /** A `muster run` command loses its place in the queue if it does not poll for this long. It polls every second. */
 export const GUARDED_COMMAND_FRESH_MS = 4_000
 /** An unreachable lock holder is reported once it has held the lock this long. Most reboots take less time. */
-export const HOLDER_SILENT_MS = 2 * 60_000
+export const HOLDER_UNREACHABLE_MS = 2 * 60_000
 /** How long an agent waits for a server to send the secret for joining Kubernetes, before it asks another server. */
 export const SECRET_RETRY_MS = 1_000
 /** How often problems are evaluated, so that the status can show when each one began. */
@@ -286,7 +286,7 @@ export const MEMBERSHIP_MS = 500
  * A server discards its counters of peer downtime if it could not observe the peers for this long. The counters survive
  * a reboot or update, which takes less time.
  */
-export const SILENCE_GAP_MAX_MS = 10 * 60_000
+export const DOWNTIME_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const DOWNTIME_SAVE_MS = 60_000
 /** A server's removal is cancelled if it would have broken the quorum for this long, which outlasts a reboot. */

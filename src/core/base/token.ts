@@ -36,11 +36,11 @@ export type TokenIssue = 'not-a-token' | 'checksum' | 'truncated' | 'version' | 
 
 export class TokenError extends HintedError {
   override readonly name = 'TokenError'
-  readonly fault: TokenIssue
+  readonly issue: TokenIssue
 
-  constructor(fault: TokenIssue, message: string, hint: string) {
+  constructor(issue: TokenIssue, message: string, hint: string) {
     super('MUSTER_E_TOKEN', message, hint)
-    this.fault = fault
+    this.issue = issue
   }
 }
 

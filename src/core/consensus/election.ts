@@ -29,7 +29,7 @@ import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { leaderSilentAfterMs } from './heartbeat-timing.ts'
+import { leaderTimeoutMs } from './heartbeat-timing.ts'
 import { voteStatement } from './leader-record.ts'
 import { isRecalling, keepVote, noteSigned } from './recall.ts'
 import {
@@ -70,9 +70,9 @@ export function tickElection(step: Step): void {
 function leaderLostAt(state: NodeState): Millis {
   const { leader, role, heardLeader, askedLeader } = state.replication
   if (leader === null) return NEVER
-  const silent = heardLeader + leaderSilentAfterMs(state)
-  if (role !== 'idle' || state.blocked !== null) return millis(silent)
-  return askedLeader === null ? NEVER : millis(Math.max(silent, askedLeader + LEADERLESS_ELECTION_MIN_MS))
+  const timeoutAt = heardLeader + leaderTimeoutMs(state)
+  if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
+  return askedLeader === null ? NEVER : millis(Math.max(timeoutAt, askedLeader + LEADERLESS_ELECTION_MIN_MS))
 }
 
 function loseLeader(step: Step): void {
@@ -102,7 +102,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   if (replication.role !== 'idle') return
   // Give this agent just enough time to reconnect before it considers the leader lost. The leader's last message may be
   // several seconds old, so the timeout could otherwise expire at once.
-  const timeoutMs = leaderSilentAfterMs(state)
+  const timeoutMs = leaderTimeoutMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = soon
@@ -234,9 +234,9 @@ export function checkQuorum(step: Step): void {
   const { acked, leadership } = state.replication
   if (leadership === null || step.isBehind) return
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
-  const isSilent = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
-  const silent = votersOf(state).filter((id) => id !== state.id && isSilent(id))
-  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(silent)) === 'lost')
+  const isUnreachable = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
+  const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
+  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost')
     stepDown(step, 'no majority answers')
 }
 

@@ -20,7 +20,7 @@ import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen 
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
-import { agentHeartbeatMs, factsStaleAfterMs, silentAfterMs } from './heartbeat-timing.ts'
+import { agentHeartbeatMs, factsStaleAfterMs, peerTimeoutMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
 import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
 
@@ -109,7 +109,7 @@ const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
   if (!isLeader(state) && state.links.has(id)) return true
   const heard = state.heard.get(id)
   if (heard === undefined) return false
-  return now - heard < silentAfterMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
+  return now - heard < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
 }
 
 /** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */

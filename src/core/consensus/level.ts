@@ -17,18 +17,18 @@ import type { Leadership } from './roles.ts'
 const UNKNOWN_FOUNDER_WAIT_MS = 60_000
 
 /** The highest format level that each initial member of the cluster supported during bootstrap. */
-export const founderLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
-export type FounderLevels = z.infer<typeof founderLevelsSchema>
+export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
+export type BootstrapLevels = z.infer<typeof bootstrapLevelsSchema>
 
 const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
-  recordOf(state, id)?.rules ?? state.founderLevels.get(id)
+  recordOf(state, id)?.rules ?? state.bootstrapLevels.get(id)
 
 /**
  * Keeps the format levels of the initial members (founders) on disk, from this machine's first Paxos promise until the
  * first log entry. Gossip records are kept only in memory, so after a power cut the leader would otherwise not know the
  * level of a founder that is still off.
  */
-export function storeFounderLevels({ state, effects }: Step): void {
+export function storeBootstrapLevels({ state, effects }: Step): void {
   const { founding, genesis, certified } = state.durable
   if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
   const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
@@ -36,14 +36,14 @@ export function storeFounderLevels({ state, effects }: Step): void {
   // Until the cluster has formed, any known machine may become one of its initial members.
   const founders =
     genesis?.genesis.members.map(({ id }) => id) ??
-    [...new Set([...state.founderLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
-  if (founders.every((id) => levelOfFounder(state, id) === state.founderLevels.get(id))) return
-  const levels = founders.flatMap((id): FounderLevels => {
+    [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
+  if (founders.every((id) => levelOfFounder(state, id) === state.bootstrapLevels.get(id))) return
+  const levels = founders.flatMap((id): BootstrapLevels => {
     const level = levelOfFounder(state, id)
     return level === undefined ? [] : [[id, level]]
   })
-  state.founderLevels = new Map(levels)
-  effects.push({ kind: 'founder-levels', levels })
+  state.bootstrapLevels = new Map(levels)
+  effects.push({ kind: 'bootstrap-levels', levels })
 }
 
 /**

@@ -20,11 +20,11 @@ import {
   PROBE_VALID_MS,
   PROBED_MAX,
 } from '../base/timing.ts'
-import { silentAfterMs } from '../consensus/heartbeat-timing.ts'
+import { peerTimeoutMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLargeCluster, isLeader, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { silentMs } from '../membership/downtime.ts'
+import { downtimeMs } from '../membership/downtime.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { MeshFacts } from '../plan/orders.ts'
@@ -48,7 +48,7 @@ export interface FailoverState {
   /** When the mesh's path to a peer stopped being direct. */
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
-  lookAt: Millis
+  checkAt: Millis
   askedAt: Millis | null
   /** The failed machines that were last reported to the host layer. */
   lost: readonly NodeId[]
@@ -58,7 +58,7 @@ export const startFailover = (): FailoverState => ({
   formerLeader: null,
   directUntil: new Map(),
   suspects: new Map(),
-  lookAt: millis(0),
+  checkAt: millis(0),
   askedAt: null,
   lost: [],
 })
@@ -84,7 +84,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     return
   }
   // Process queued messages first, because they may show that a machine is alive.
-  if (now < own.lookAt || step.isBehind === true) return
+  if (now < own.checkAt || step.isBehind === true) return
   const hasNew = findSuspects(step, plan)
   if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
     const nodes = [...own.suspects.keys()]
@@ -112,11 +112,11 @@ function findSuspects(step: Step, plan: Plan): boolean {
   const own = state.failover
   const before = new Map(own.suspects)
   own.suspects.clear()
-  own.lookAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+  own.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
   for (const { id } of plan.members) {
-    if (id === state.id || (silentMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
+    if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
     const dueAt = suspectAt(state, id, now)
-    own.lookAt = millis(Math.min(own.lookAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
+    own.checkAt = millis(Math.min(own.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
     if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
     const known = before.get(id)
     const isSame = known !== undefined && !isHeardSince(state, id, known.since)
@@ -130,7 +130,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const leadsSince = state.replication.leadership?.since ?? now
   const heard = state.heard.get(id) ?? leadsSince
   const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
-  const dueAt = since + Math.max(waitMs(state), silentAfterMs(state, id))
+  const dueAt = since + Math.max(waitMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
   // Wait longer if the machine's VPN traffic is relayed. Relayed traffic passes through the muster daemon, so a mere
   // restart of the daemon makes the machine look dead.
@@ -161,13 +161,13 @@ export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'p
     if (asked >= since && unreachable.includes(id)) witnesses.set(from, millis(asked))
     else witnesses.delete(from)
   }
-  own.lookAt = now
+  own.checkAt = now
 }
 
 function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   const { suspects } = state.failover
   if (suspects.size === 0) return []
-  const counted = idsOf(plan).filter((id) => (silentMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
+  const counted = idsOf(plan).filter((id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
   return plan.members.filter(({ id }) => {
     const suspect = suspects.get(id)
     if (suspect === undefined) return false
@@ -215,4 +215,4 @@ function order(step: Step, lost: readonly Member[]): void {
 }
 
 export const failoverDeadlines = (state: NodeState): Deadline[] =>
-  waitMs(state) === 0 ? [] : [{ at: state.failover.lookAt, why: 'looking for lost machines' }]
+  waitMs(state) === 0 ? [] : [{ at: state.failover.checkAt, why: 'looking for lost machines' }]

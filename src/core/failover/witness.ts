@@ -35,7 +35,7 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   })
 }
 
-export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'probed' }>): void {
+export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind: 'probed' }>): void {
   const { state, now } = step
   const { probing } = state
   if (probing?.at !== at) return
@@ -43,7 +43,7 @@ export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'p
   // Discard a late probe result, because it means that this machine was frozen and may have unread replies.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
   const { run, asked } = probing.request
-  const unreachable = silent.filter((id) => !isHeardSince(state, id, at))
+  const unreachable = unanswered.filter((id) => !isHeardSince(state, id, at))
   const answer: MessageOf<'probe.answer'> = { kind: 'probe.answer', run, asked, unreachable }
   if (probing.leader === state.id) handleProbeAnswer(step, state.id, answer)
   else send(step, probing.leader, answer)

@@ -78,8 +78,8 @@ export function takeSurvey(
   const era = generationOf(state)
   const { recover } = state
   if (recover.asked.length === 0) recover.words.clear()
-  const said = redactedAuthor({ who, why })
-  const by = { who: said.who.slice(0, 64), where: state.id, why: said.why?.slice(0, 256) ?? null }
+  const author = redactedAuthor({ who, why })
+  const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
   recover.asked.push({ request, from, by, until: after(step, era === null ? 0 : SURVEY_MS) })
   if (era !== null) for (const id of state.links.keys()) send(step, id, { kind: 'survey', era })
 }
@@ -445,22 +445,22 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     )
   if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no('there is a leader now: there is nothing to recover', 'see `muster status`')
-  const said: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
-  const proof = proofOf(crypto, id, said)
+  const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
+  const proof = proofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator')
     return no(
       'no operator of this cluster signed this recovery',
       'sign the command with a key listed in the cluster’s `operators`',
     )
-  if (proof === 'operator') return begin(step, said, target.root)
-  const { survivors } = said.start
+  if (proof === 'operator') return begin(step, proposed, target.root)
+  const { survivors } = proposed.start
   const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }
-  const confirmed = withConfirmations(crypto, id, said, { ...said, confirmations: [own] })
+  const confirmed = withConfirmations(crypto, id, proposed, { ...proposed, confirmations: [own] })
   if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, target.root)
   giveConsent(step, confirmed)
   const names = survivors
     .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
-    .map((node) => nameOf(said.start.base.plan, node))
+    .map((node) => nameOf(proposed.start.base.plan, node))
   return yes(
     `this server has confirmed the recovery, and waits for ${names.join(', ')}`,
     `run \`muster recover\` on ${names.join(' and on ')}`,

@@ -12,7 +12,7 @@ import { isProposed, propose } from '../consensus/replication.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {
-  type GuardedCommandFault,
+  type GuardedCommandError,
   guardedCommandError,
   isRebootRecorded,
   leaderError,
@@ -33,24 +33,24 @@ export function commandLockError(
   plan: Plan,
   { acceptDowntime }: LockRequest,
   node: NodeId,
-): GuardedCommandFault | null {
+): GuardedCommandError | null {
   const { state, now } = step
   forgetStale(state, now)
   const waits = errorNow(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
   const leads = waits === null ? leaderError(plan, node, state.id) : null
   const error = waits ?? leads
-  if (error === null) state.errands.delete(node)
-  else if (error.later) state.errands.set(node, { at: now, acceptDowntime })
+  if (error === null) state.lockQueue.delete(node)
+  else if (error.later) state.lockQueue.set(node, { at: now, acceptDowntime })
   if (leads !== null) handOver(step, plan)
   return error
 }
 
-function forgetStale({ errands }: NodeState, now: Millis): void {
-  for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)
+function forgetStale({ lockQueue }: NodeState, now: Millis): void {
+  for (const [id, { at }] of lockQueue) if (now - at >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
 }
 
 /** Returns why the node's command cannot run now, or null. The caller checks the queue and the leadership. */
-function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandFault | null {
+function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
   if (act !== null)
@@ -79,8 +79,8 @@ function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Mill
   return `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})${suffix}`
 }
 
-function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
-  const [first] = errands.keys()
+function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): GuardedCommandError | null {
+  const [first] = lockQueue.keys()
   return first === undefined || first === node
     ? null
     : waitError(`${nameOf(plan, first)} is ahead in the queue for the disruption lock`)
@@ -92,9 +92,9 @@ function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCo
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step
-  if (state.errands.size === 0) return null
+  if (state.lockQueue.size === 0) return null
   forgetStale(state, now)
-  const [first] = state.errands
+  const [first] = state.lockQueue
   if (first === undefined) return null
   const [node, { acceptDowntime }] = first
   const { os, rollout } = plan
@@ -111,7 +111,7 @@ export function handOver(step: Step, plan: Plan): void {
   transferLeadership(step, successor)
 }
 
-export const forgetGuardedCommands = ({ errands }: NodeState): void => errands.clear()
+export const forgetGuardedCommands = ({ lockQueue }: NodeState): void => lockQueue.clear()
 
 /** Adds a history entry for each server that rebooted without the disruption lock. */
 export function watchReboots(step: Step, plan: Plan): void {

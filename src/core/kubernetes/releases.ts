@@ -46,7 +46,7 @@ interface OwnEtcd {
   /**
    * For each Kubernetes minor version, the first release with etcd 3.5.26 or later, which can be upgraded to etcd 3.6.
    */
-  readonly mended: Readonly<Record<number, readonly [patch: number, release: number]>>
+  readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
   readonly newer: readonly [minor: number, patch: number]
   /** The recommended intermediate release, which has the last etcd 3.5. */
@@ -54,19 +54,19 @@ interface OwnEtcd {
 }
 
 const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
-  k3s: { mended: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
-  k0s: { mended: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
+  k3s: { fixed: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
+  k0s: { fixed: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
 }
 
 const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
   a > x || (a === x && b >= y)
 
 /** Classifies the bundled etcd: `old` is before 3.5.26, `mended` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
-function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' | 'newer' {
-  const { mended, newer } = OWN_ETCD[kind]
+function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
+  const { fixed, newer } = OWN_ETCD[kind]
   if (isFrom(minor, patch, newer)) return 'newer'
-  const since = mended[minor]
-  return since !== undefined && isFrom(patch, release, since) ? 'mended' : 'old'
+  const since = fixed[minor]
+  return since !== undefined && isFrom(patch, release, since) ? 'fixed' : 'old'
 }
 
 /**

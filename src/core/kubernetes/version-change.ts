@@ -6,7 +6,7 @@ type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
 export const DOWNGRADE_FLAG = '--allow-downgrade'
 
 export interface Downgrade {
-  readonly fault: string
+  readonly message: string
   readonly hint: string
 }
 
@@ -21,7 +21,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
     const newer = version === current.version ? undefined : running.find((each) => isOlder(version, each))
     if (newer === undefined) return null
     return {
-      fault: `${version} is older than ${newer}, which the cluster runs`,
+      message: `${version} is older than ${newer}, which the cluster runs`,
       hint: `keep the newer version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
@@ -31,13 +31,13 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
       !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
     if (!artefacts.some(isChanged)) return null
     return {
-      fault: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
+      message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
       hint: `also set distribution.version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
   if (current.version === null && current.artefacts.length === 0) return null
   return {
-    fault: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${now}`,
+    message: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${now}`,
     hint: `keep these keys; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
   }
 }

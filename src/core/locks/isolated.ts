@@ -19,7 +19,7 @@
 
 import { type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
+import { DATASTORE_GAP_MAX_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -48,7 +48,7 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
     os.datastoreLeaderless,
     isMemberLeaderless(state, plan),
     now,
-    DATASTORE_SILENT_MS,
+    DATASTORE_GAP_MAX_MS,
   )
 }
 

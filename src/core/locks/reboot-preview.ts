@@ -14,12 +14,12 @@ import type { NodeFacts } from '../protocol.ts'
 import type { StateAt } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
 
-export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
-  const { state, now } = look
+export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
+  const { state, now } = view
   const answering = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
   const living = answering.filter((id) => isAlive(state, id, now))
   const isServing = (id: NodeId): boolean =>
-    living.includes(id) && datastoreSeen(look, plan, id)?.healthy === true
+    living.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
   const isThere = needsHealthyDatastore(plan, node) ? isServing : (id: NodeId): boolean => living.includes(id)
   return quorumLackWithout(nameOf(plan, node), {
     voters: quorumMembersOf(plan, plan.voters, isThere),

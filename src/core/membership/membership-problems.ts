@@ -1,7 +1,7 @@
 /** Reports membership problems, such as pending approvals, too few servers and stuck disruption locks. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
-import { HOLDER_SILENT_MS, LOCK_LONG_MS } from '../base/timing.ts'
+import { HOLDER_UNREACHABLE_MS, LOCK_LONG_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import {
@@ -140,7 +140,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const since = act === null ? null : lockSince(state, plan)
   if (act === null || since === null) return []
   const minutes = Math.floor((now - since) / 60_000)
-  if (act.kind !== 'remove' && now - since >= HOLDER_SILENT_MS && !isAlive(state, act.node, now)) {
+  if (act.kind !== 'remove' && now - since >= HOLDER_UNREACHABLE_MS && !isAlive(state, act.node, now)) {
     return [unreachableHolder(nameOf(plan, act.node), act, minutes)]
   }
   if (now - since < LOCK_LONG_MS) return []
@@ -157,7 +157,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
-    if (ageMs < HOLDER_SILENT_MS || isAlive(state, node, now)) return []
+    if (ageMs < HOLDER_UNREACHABLE_MS || isAlive(state, node, now)) return []
     const name = nameOf(plan, node)
     const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`
     return [problem('act.ghost', message, breakLockHint(name, attempt))]

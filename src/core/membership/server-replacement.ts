@@ -37,13 +37,13 @@ import {
 import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
 import { byFitness, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
+import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
-import { silentMs, trackDowntime } from './downtime.ts'
 
 export interface MembershipState {
   /** The leader term that this state belongs to. The state is reset when the term changes. */
   term: Term
-  lookAt: Millis
+  checkAt: Millis
   /**
    * After an agent is promoted to server, removals and rollouts wait until this time if the number of servers is even,
    * so that a second promotion can first make the number odd.
@@ -66,7 +66,7 @@ interface Removal {
 
 export const startMembership = (now: Millis): MembershipState => ({
   term: term(0),
-  lookAt: now,
+  checkAt: now,
   growingUntil: now,
   damagedSince: new Map(),
   droppedSince: new Map(),
@@ -81,8 +81,8 @@ export function tickMembership(step: Step): void {
   if (certified === null) return
   if (state.replication.leader !== null && isServer(certified.plan, state.id))
     trackDowntime(step, certified.plan)
-  if (!isLeader(state) || now < membership.lookAt) return
-  membership.lookAt = after(step, MEMBERSHIP_MS)
+  if (!isLeader(state) || now < membership.checkAt) return
+  membership.checkAt = after(step, MEMBERSHIP_MS)
   if (membership.term !== state.replication.leaderTerm) {
     membership.term = state.replication.leaderTerm
     membership.damagedSince.clear()
@@ -273,7 +273,7 @@ export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[]
   return servers(plan).filter(({ id, name }) => {
     const isCountedOn = plan.datastore.members.includes(id) && healthy.has(name)
     const damagedMs = now - (state.membership.damagedSince.get(id) ?? now)
-    return Math.max(silentMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isCountedOn
+    return Math.max(downtimeMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isCountedOn
   })
 }
 
@@ -331,8 +331,8 @@ export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Mill
   const few = lackOfVoters(state, plan, id, now)
   // Also check the heartbeat timeouts, which detect an unreachable server seconds before Raft's quorum check does.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
-  const silent = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
-  if (silent !== null) return `without it only ${silent.well} of ${silent.all} servers answer`
+  const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
+  if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
   if (!plan.datastore.members.includes(id)) return null
   const { datastore } = state.heartbeats.view
   if (datastore === null || !datastore.healthy) return 'the datastore is not healthy'
@@ -438,5 +438,5 @@ export function successorOf(
 
 export function membershipDeadlines(state: NodeState): Deadline[] {
   if (!isLeader(state) || planOf(state) === null) return []
-  return [{ at: state.membership.lookAt, why: 'looking after the servers' }]
+  return [{ at: state.membership.checkAt, why: 'looking after the servers' }]
 }

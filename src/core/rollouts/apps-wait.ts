@@ -8,7 +8,7 @@
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { after, type Deadline, NEVER, type Step } from '../base/step.ts'
-import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_OVERDUE_MS } from '../base/timing.ts'
+import { APPS_ANSWER_MS, APPS_OVERDUE_MS, APPS_POLL_MS } from '../base/timing.ts'
 import { setAwaitedApps } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
@@ -123,7 +123,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
     if (lacking !== null) gap.rebuilding = rebuilding.filter((one) => !known.has(one))
     gap.short = lacking?.filter((app) => !known.has(app)) ?? gap.rebuilding
     gap.askedAt = null
-    gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_LOOK_MS)
+    gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_POLL_MS)
   }
 }
 

@@ -56,5 +56,5 @@ function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean):
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
   // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
   const free = { ...plan, act: null }
-  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
+  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
 }

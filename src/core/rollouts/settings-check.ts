@@ -8,7 +8,7 @@ import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revi
 import type { StateAt } from './node-reports.ts'
 
 interface SettingsIssue {
-  readonly fault: string
+  readonly message: string
   readonly hint: string
 }
 
@@ -51,14 +51,14 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
     const step = version === null ? null : stepError(version, wanted)
     if (version !== null && step !== null)
       return {
-        fault: `${name}: ${step}`,
+        message: `${name}: ${step}`,
         hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
       }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // For an unreachable server, check the version in its settings, which it will run when it comes back.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
-    if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
+    if (etcd !== null) return { message: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
   }
   return null
 }
@@ -84,7 +84,7 @@ function bootstrapError(
   if (flag === undefined || now === undefined) return null
   const [is, wanted] = [now.server.args, server.args].map((args) => bootstrapValue(args, flag))
   return {
-    fault: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
+    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
     hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,
   }
 }

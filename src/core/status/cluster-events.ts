@@ -101,7 +101,7 @@ const DATA_AT_RISK =
 
 export interface ClusterEventUpdate {
   readonly told: DeliveredEvents
-  readonly notices: readonly ClusterEvent[]
+  readonly events: readonly ClusterEvent[]
   /** The IDs of events that were false alarms, because only this machine was disconnected. */
   readonly mistaken: readonly string[]
 }
@@ -149,23 +149,23 @@ export function clusterEventsOf(
       rollouts: [...new Set([...known, ...finished.map(({ key }) => key)])].slice(-ROLLOUTS_KEPT),
       standing: [
         ...before.filter((standing) => !past.includes(standing)),
-        ...begun.map(({ key, notice: { id, isShared }, about, since }) => {
+        ...begun.map(({ key, clusterEvent: { id, isShared }, about, since }) => {
           const isDoubtful = isShared && status.cluster.leader === null
           return { key, id, about, since, isDoubtful }
         }),
       ],
     },
-    notices: [
+    events: [
       ...passed,
       ...done,
       ...mergeAgentEvents(
-        begun.map((lasting) => ({ ...lasting, notice: { ...lasting.notice, at } })),
+        begun.map((lasting) => ({ ...lasting, clusterEvent: { ...lasting.clusterEvent, at } })),
         'are unreachable: they are off, asleep or disconnected',
       ),
       ...mergeAgentEvents(
         past
           .filter(({ key }) => !hasLeft(key, status))
-          .map((standing) => ({ ...standing, notice: resolvedEvent(standing, at) })),
+          .map((standing) => ({ ...standing, clusterEvent: resolvedEvent(standing, at) })),
         'are back',
       ),
       ...past
@@ -200,21 +200,25 @@ function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]):
 
 /** Merges the events of many agents that go down or return at once into one event, which keeps the first event's ID. */
 function mergeAgentEvents(
-  all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
+  all: readonly { readonly key: string; readonly about: string; readonly clusterEvent: ClusterEvent }[],
   what: string,
 ): ClusterEvent[] {
   const agents = all.filter(isAgent)
   const [first] = agents
-  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX) return all.map(({ notice }) => notice)
+  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX)
+    return all.map(({ clusterEvent }) => clusterEvent)
   const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK, ''))
   const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${what}`
-  return [...all.filter((one) => !isAgent(one)).map(({ notice }) => notice), { ...first.notice, message }]
+  return [
+    ...all.filter((one) => !isAgent(one)).map(({ clusterEvent }) => clusterEvent),
+    { ...first.clusterEvent, message },
+  ]
 }
 
-const truncated = (notice: ClusterEvent): ClusterEvent => ({
-  ...notice,
-  message: notice.message.slice(0, MESSAGE_MAX),
-  hint: notice.hint.slice(0, HINT_MAX),
+const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
+  ...clusterEvent,
+  message: clusterEvent.message.slice(0, MESSAGE_MAX),
+  hint: clusterEvent.hint.slice(0, HINT_MAX),
 })
 
 export const endOf = (id: string): string => `${id}:over`
@@ -335,7 +339,7 @@ interface Condition {
   readonly about: string
   readonly since: string
   readonly isOld: boolean
-  readonly notice: Omit<ClusterEvent, 'at'>
+  readonly clusterEvent: Omit<ClusterEvent, 'at'>
 }
 
 function currentConditions(status: StatusDocument, wallMs: number): Condition[] {
@@ -351,7 +355,7 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
             about: 'the cluster has a leader again',
             since: quorum.since,
             isOld: isOlder(quorum.since, QUORUM_PATIENCE_MS),
-            notice: clusterEventOf(
+            clusterEvent: clusterEventOf(
               quorum,
               'quorum.lost',
               `${cluster.era}:quorum:${cluster.term}:${minuteOf(quorum.since)}`,
@@ -374,12 +378,12 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
       // Treat a problem as cluster-wide only once a cluster exists, because only members can deduplicate their events.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
-        const notice = clusterEventOf(problem, 'problem.appeared', id, true)
-        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, notice }
+        const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
+        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, clusterEvent }
       }
       const details = { ...problem, message: `${self.name}: ${message}` }
-      const notice = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
-      return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, notice }
+      const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+      return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, clusterEvent }
     }),
   ]
 }
@@ -417,7 +421,7 @@ function unreachableMachines(
             since,
             inMaintenance.includes(name) ? MAINTENANCE_EVENT_DELAY_MS : UNREACHABLE_EVENT_DELAY_MS,
           ),
-        notice:
+        clusterEvent:
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
             : clusterEventOf(

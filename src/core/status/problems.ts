@@ -11,8 +11,8 @@ import {
   MESH_WAIT_MS,
   PROBLEMS_MS,
   RECORD_FORMED_RENEW_MS,
-  SILENT_MS,
   TIMER_SLACK_MS,
+  UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
@@ -30,8 +30,8 @@ import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
 import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
+import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
-import { silentMs } from '../membership/downtime.ts'
 import { osProblems } from '../os/os-problems.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
@@ -284,30 +284,32 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const { leader, leaderlessSince } = state.replication
   const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_MS
   const isIn = memberOf(plan, state.id) !== undefined
-  const silent = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
+  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
   // Only members get the leader's heartbeats. Other nodes learn of a leader from replies to their join requests.
   const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
     const needed = majorityOf(plan.voters.length)
     // If a majority of servers is reachable, an election should finish within seconds.
-    const isElecting = isIn && plan.voters.length - silent.length >= needed
+    const isElecting = isIn && plan.voters.length - unreachable.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
     const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
       message:
-        silent.length === 0 || isShort
+        unreachable.length === 0 || isShort
           ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} unreachable`,
+          : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
-        ? `everything keeps running${silent.length === 0 ? '' : reconnectHint}`
+        ? `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
         : `power on or reconnect the unreachable servers: only they can admit this node${olderMusterHint(plan)}`,
     })
-  } else if (isIn && now - state.startedAt >= SILENT_MS) {
-    const silent = plan.members.filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
-    for (const member of silent) {
+  } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
+    const unreachable = plan.members.filter(
+      ({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now),
+    )
+    for (const member of unreachable) {
       problems.push({
         code: `node.silent.${member.name}`,
         severity: 'warning',
@@ -455,7 +457,7 @@ function noteProblems(step: Step, onBug: OnBug): void {
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)
-  return millis(now - (member === undefined ? 0 : (silentMs(state, member.id, now) ?? 0)))
+  return millis(now - (member === undefined ? 0 : (downtimeMs(state, member.id, now) ?? 0)))
 }
 
 export const problemDeadlines = (state: NodeState): Deadline[] => [

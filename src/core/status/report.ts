@@ -387,7 +387,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
   const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : unambiguousName(plan, id))
-  const founded: HistoryEntry = {
+  const formed: HistoryEntry = {
     index: 0,
     term: 0,
     at: null,
@@ -421,5 +421,5 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     const bare = { index, term, cause, node, at: null, text: cause, by: null }
     return guarded(onBug, 'history', () => entryOf(line), bare)
   })
-  return [founded, ...rest]
+  return [formed, ...rest]
 }

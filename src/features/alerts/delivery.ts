@@ -101,9 +101,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     const outages = options.outages()
     const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))
     const ofApps = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recorded.has(id))
-    const notices = [...news.notices, ...ofApps]
-    await outbox.add({ ...news, notices }, outages, webhook !== null)
-    for (const notice of notices) {
+    const events = [...news.events, ...ofApps]
+    await outbox.add({ ...news, events }, outages, webhook !== null)
+    for (const notice of events) {
       log('info', 'event.noticed', { event: notice.event, message: notice.message })
       for (const listener of listeners) listener(notice)
     }

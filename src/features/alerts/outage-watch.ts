@@ -88,7 +88,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
     )
     // If the Kubernetes API is unavailable, keep the outage timers running, because apps often fail at just that time.
     if (apps === null) {
-      state = { ...state, mending: new Map() }
+      state = { ...state, recovering: new Map() }
       return
     }
     tookMs = [clock.monotonic() - began, ...tookMs.slice(0, -1)]

@@ -70,17 +70,17 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
     get lost() {
       return content.lost
     },
-    async add({ told, notices: all, mistaken }, outages, isToBeSent) {
+    async add({ told, events: all, mistaken }, outages, isToBeSent) {
       const isUnsentFalseAlarm = ({ notice, sentBy }: OutboxEntry): boolean =>
         mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
       const ends = content.entries.filter(isUnsentFalseAlarm).map(({ notice }) => endOf(notice.id))
-      const notices = all.filter(({ id }) => !ends.includes(id))
+      const events = all.filter(({ id }) => !ends.includes(id))
       const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
-      if (notices.length === 0 && isSame) return
+      if (events.length === 0 && isSame) return
       const first = (content.entries.at(-1)?.number ?? 0) + 1
       const entries = [
         ...content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
-        ...notices.map(
+        ...events.map(
           (notice, n): OutboxEntry => ({ number: first + n, notice, sentBy: isToBeSent ? null : 'nobody' }),
         ),
       ]

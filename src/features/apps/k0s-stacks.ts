@@ -17,8 +17,8 @@ const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
 const STALL_MS = 8_000
 
 export async function readStack(check: ManifestCheck): Promise<Verdict> {
-  const { objects, fault } = await check.content()
-  if (fault !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
+  const { objects, parseError } = await check.content()
+  if (parseError !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
   const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
     const left = await cluster.anyLabelled(`${STACK}=${check.owner}`)

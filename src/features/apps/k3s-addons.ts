@@ -65,8 +65,8 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
 }
 
 async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
-  const { objects, fault } = await content()
-  if (fault !== null) return 'k3s cannot read it'
+  const { objects, parseError } = await content()
+  if (parseError !== null) return 'k3s cannot read it'
   const cluster = new ClusterObjects(api, 'default')
   const missing = []
   for (const object of objects) if ((await cluster.stored(object)) === null) missing.push(object)

@@ -125,8 +125,8 @@ export class ReadBack {
     if (app === undefined || app.objects !== null) return app?.objects ?? null
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
-    const { objects, fault } = await (app.content ?? this.#read(path))
-    if (fault === null) app.objects = objects.map(knownObjectOf)
+    const { objects, parseError } = await (app.content ?? this.#read(path))
+    if (parseError === null) app.objects = objects.map(knownObjectOf)
     return app.objects
   }
 

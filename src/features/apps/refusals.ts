@@ -35,7 +35,7 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
 }
 
 /** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
-export function shownReason(reason: string, { objects, fault }: ManifestContent): string {
+export function shownReason(reason: string, { objects, parseError }: ManifestContent): string {
   const redacted = secretValues(objects).reduce(
     // Redact a short secret only where it is quoted, because it could also match part of an ordinary word.
     (text, value) =>
@@ -52,7 +52,8 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
   // Drop an unclosed quote, because a truncated error may end in the middle of a secret value.
   const whole = flat.split('"').length % 2 === 0 ? `${flat.slice(0, flat.lastIndexOf('"'))}…` : flat
   // If the manifest cannot be parsed, its secret values are unknown, so cut the error text at the first quotation mark.
-  const shown = fault === null ? whole : `${fault} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
+  const shown =
+    parseError === null ? whole : `${parseError} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
   return redactSecrets(shown).slice(0, REASON_MAX)
 }
 

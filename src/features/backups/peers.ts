@@ -63,7 +63,7 @@ export async function serveBackups(
     pace,
     mayHave,
     onBreach: () => undefined,
-    look: async ({ file, from }) => {
+    fileStatus: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
       // A query for a backup that this server lacks is how another server announces a new backup. Download the missing

@@ -8,7 +8,7 @@ export interface BundleTarget {
   /** The plan's settings, or the configured settings before there is a plan. */
   readonly settings: ClusterSettings
   readonly etcd: EtcdArchives
-  readonly isFounded: boolean
+  readonly isFormed: boolean
   /** This machine's GOARCH name, or null if Kubernetes is not available for its CPU. */
   readonly arch: string | null
 }
@@ -25,7 +25,7 @@ export interface Incompatibility {
  */
 export function findIncompatibility(
   manifest: BundleManifest,
-  { settings, etcd, isFounded, arch }: BundleTarget,
+  { settings, etcd, isFormed, arch }: BundleTarget,
 ): Incompatibility | null {
   const { distribution, files } = manifest
   const programs = files.filter(({ what }) => what === 'program')
@@ -39,7 +39,7 @@ export function findIncompatibility(
       message: `the bundle contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
       hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this bundle on a machine with a matching architecture`,
     }
-  if (isFounded || !files.some(isForDistribution)) return null
+  if (isFormed || !files.some(isForDistribution)) return null
   const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
   const missing = wanted.filter(({ sha256 }) => !has(files, sha256))
   if (missing.length === 0) return null

@@ -75,7 +75,7 @@ export function startBundles(options: BundlesOptions): Bundles {
     const here = {
       settings: settings ?? configured,
       etcd,
-      isFounded: settings !== null,
+      isFormed: settings !== null,
       arch: ownArchitecture(),
     }
     const incompatibility = findIncompatibility(manifest, here)

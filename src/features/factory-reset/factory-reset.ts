@@ -61,7 +61,7 @@ export interface FactoryReset {
    */
   prepare(mark: string | null): Promise<ResetMethod['kind']>
   /** Runs one reconcile pass. A background loop also calls this. */
-  look(): Promise<void>
+  reconcileOnce(): Promise<void>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -128,7 +128,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
    * schedules an erase, and that file must be deleted.
    */
   let isTidy = note !== null || way === null
-  const look = (): Promise<void> =>
+  const reconcileOnce = (): Promise<void> =>
     queue.run(async () => {
       try {
         if (!isTidy && way !== null) await withdraw(way)
@@ -142,7 +142,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       }
     })
   const reconcile = async (): Promise<number> => {
-    await look()
+    await reconcileOnce()
     return lastError === null ? POLL_MS : RETRY_MS
   }
   const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
@@ -162,7 +162,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         await save({ mark, orderedIn: null })
         return kind
       }),
-    look,
+    reconcileOnce,
     problems: () => (lastError !== null && isDue() ? [failed(lastError)] : []),
     async stop() {
       await loop?.stop()

@@ -15,9 +15,9 @@ export async function carryOutPull(
   { ask, log }: Pick<FeatureContext, 'ask' | 'log'>,
 ): Promise<void> {
   if (action.kind === 'end') {
-    const { fault, machine, images } = action.pod
-    if (fault !== null)
-      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: fault })
+    const { failure, machine, images } = action.pod
+    if (failure !== null)
+      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })
     // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
     await deletePod(api, action.pod, { gracePeriodSeconds: 0 })
   }

@@ -48,7 +48,7 @@ export async function openApi(base: DaemonContext, view: DaemonView): Promise<Lo
 
 export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
   const { bugs, config, features, log, metrics, token, opened, keep, end } = base
-  const { mesh, content, distribution, errands, driver } = parts
+  const { mesh, content, distribution, commandWatch, driver } = parts
   const remembered = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
@@ -68,7 +68,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
         bugs.note,
       ),
     traffic: () => mesh.traffic(),
-    health: startHealthPoller({ status: driver.status, ask }).look,
+    health: startHealthPoller({ status: driver.status, ask }).poll,
     settings: remembered.known,
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
@@ -101,7 +101,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
       return parts.guardedCommandDrain.ask(attempt)
     },
     cancelGuardedCommand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
-    endGuardedCommand: errands.ended,
+    endGuardedCommand: commandWatch.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
     departureWarnings: async ({ leaving }) => ({

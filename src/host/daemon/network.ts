@@ -27,7 +27,7 @@ export async function openNetwork(
     remembered: await readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
-      fault: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
+      validate: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
       newest: newestLeaderRecord,
     },
     isMember: driver.isMember,

@@ -140,7 +140,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       releases: {
         source: config.origin.k3s.reveal(),
         origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
-        askHoldings: k3sVersionQuerier({
+        queryVersions: k3sVersionQuerier({
           status: () => core.driver.status(),
           ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
         }),
@@ -203,7 +203,7 @@ export interface SystemParts {
   /** Startup does not wait for the OS updater, because detecting the OS runs several programs in sequence. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
-  readonly errands: GuardedCommandWatch
+  readonly commandWatch: GuardedCommandWatch
   readonly guardedCommandDrain: GuardedCommandDrain
   readonly guardedCommandOrders: GuardedCommandRunner
 }
@@ -232,7 +232,7 @@ export function startSystemParts(
       admit: (system) => {
         for (const feature of features) feature.checkImage?.(system)
       },
-      fault: () =>
+      check: () =>
         carriedError(
           '/',
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
@@ -265,10 +265,10 @@ export function startSystemParts(
   })
   opened.defer(() => rebooters.stop())
   problems.push(rebooters.problems)
-  const errands = startGuardedCommandWatch({
+  const commandWatch = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
-  opened.defer(() => errands.stop())
+  opened.defer(() => commandWatch.stop())
   const guardedCommandDrain = startGuardedCommandDrain({
     mark: join(config.stateDirectory, 'errand.emptied'),
     drainer,
@@ -290,7 +290,7 @@ export function startSystemParts(
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => guardedCommandOrders.stop())
-  return { serving, slots, rebooters, errands, guardedCommandDrain, guardedCommandOrders }
+  return { serving, slots, rebooters, commandWatch, guardedCommandDrain, guardedCommandOrders }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {

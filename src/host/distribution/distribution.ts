@@ -17,8 +17,8 @@ import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernet
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
 import { ownArchitecture } from './kubernetes/program/elf.ts'
 import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
-import type { Holding, HoldingRequest } from './kubernetes/program/version-query.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
+import type { VersionQuery, VersionReport } from './kubernetes/program/version-query.ts'
 import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
 import { DatastoreReconciler } from './reconciler/reconciler.ts'
@@ -38,7 +38,7 @@ export interface Distribution {
   /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
   offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
   /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
-  holding(request: HoldingRequest): Promise<Holding>
+  versionReport(request: VersionQuery): Promise<VersionReport>
   readonly drainer: NodeDrainer
   /** Stops reconciling. With `keep`, k3s, k0s or etcd keeps running, and the next daemon adopts the process. */
   stop(keep?: boolean): Promise<void>
@@ -157,8 +157,8 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.offerProgram(request)
   }
 
-  holding(request: HoldingRequest): Promise<Holding> {
-    return this.#reconciler.holding(request)
+  versionReport(request: VersionQuery): Promise<VersionReport> {
+    return this.#reconciler.versionReport(request)
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {

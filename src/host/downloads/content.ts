@@ -109,11 +109,14 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       return null
     }
   }
-  const look = async ({ file: sha256 }: { readonly file: string }, peer: NodeId): Promise<FileStatus> => {
+  const fileStatus = async (
+    { file: sha256 }: { readonly file: string },
+    peer: NodeId,
+  ): Promise<FileStatus> => {
     const isWithheld = withheld.has(sha256) && network?.mayHaveManifests(peer) !== true
     const given = isWithheld ? null : await open(sha256)
     const nothing = { given, wants: false, asks: false, follows: false, failed: false, wrong: null }
-    return given === null && !isWithheld ? (downloads.get(sha256)?.download.said ?? nothing) : nothing
+    return given === null && !isWithheld ? (downloads.get(sha256)?.download.status ?? nothing) : nothing
   }
 
   const onBreach = (peer: NodeId, why: string): void => {
@@ -193,7 +196,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const content: Content = {
     join: async (joined) => {
       network = joined
-      const server = { pace: sending, look, mayHave: joined.isMember, onBreach }
+      const server = { pace: sending, fileStatus, mayHave: joined.isMember, onBreach }
       await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...server })
     },
     ensure: async (given, ensuring = {}) => {

@@ -1,7 +1,7 @@
 /** Polls peers for their progress on one artefact, and tracks which peers are slow, failing or banned. */
 
 import { millis, type NodeId } from '../../core/base/ids.ts'
-import { type FileHolder, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { type FilePeer, FOLLOWERS_MAX } from '../../core/file-sources.ts'
 import { shuffled } from '../base/shuffled.ts'
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
 import type { DownloadOptions } from './download-options.ts'
@@ -68,7 +68,7 @@ export class DownloadPeers {
     return this.#sentBytes
   }
 
-  look(everyMs: number, source: NodeId | null): void {
+  poll(everyMs: number, source: NodeId | null): void {
     const network = this.#ports.network()
     if (network === null) return
     const now = performance.now()
@@ -87,7 +87,7 @@ export class DownloadPeers {
   }
 
   /** Returns the last reported download state of each member that has responded and is not banned. */
-  holders(): FileHolder[] {
+  holders(): FilePeer[] {
     const now = performance.now()
     const members = new Map(
       this.#ports
@@ -95,7 +95,7 @@ export class DownloadPeers {
         ?.members()
         .map((member) => [member.id, member]),
     )
-    return [...this.#all].flatMap(([id, { answer, ...peer }]): FileHolder[] => {
+    return [...this.#all].flatMap(([id, { answer, ...peer }]): FilePeer[] => {
       const member = members.get(id)
       if (answer === null || member === undefined || peer.bannedUntil > now) return []
       const { bytes, isWhole, wants, asks, follows, failed, followers } = answer

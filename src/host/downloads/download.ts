@@ -10,7 +10,7 @@ import {
   ARTEFACT_BYTES_MAX,
   type Artefact,
   chooseSource,
-  type FileHolder,
+  type FilePeer,
   type FileSource,
 } from '../../core/file-sources.ts'
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
@@ -77,7 +77,7 @@ export class Download {
     this.#signal = signal
     this.#ports = ports
     this.#size = artefact.size
-    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.look())
+    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.poll())
     // If a peer has a verified copy of the file, ignore reports that the origin URL serves the wrong content.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
@@ -87,7 +87,7 @@ export class Download {
     return this.#problem
   }
 
-  get said(): FileStatus {
+  get status(): FileStatus {
     const now = clock()
     const source = this.#transfer?.source ?? null
     return {
@@ -124,7 +124,7 @@ export class Download {
   }
 
   /** Aborts the current transfer if a better source exists or the transfer is no longer needed. */
-  look(): void {
+  poll(): void {
     const { sha256 } = this.artefact
     if (this.#transfer !== null) {
       const choice = this.#choose()
@@ -138,7 +138,7 @@ export class Download {
   #tick(): void {
     this.#checkThroughput()
     const source = this.#transfer?.source ?? null
-    this.#peers.look(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
+    this.#peers.poll(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
     const { bytes } = this.progress
     if (bytes !== this.#reportedBytes) {
       this.#reportedBytes = bytes
@@ -147,7 +147,7 @@ export class Download {
     const isLost = this.artefact.url === null && clock() - this.#progressAt > NO_SOURCE_MS
     if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes))
       this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
-    this.look()
+    this.poll()
   }
 
   /** Makes one download attempt. Returns true if the artefact is now in the store. */
@@ -182,7 +182,7 @@ export class Download {
     return false
   }
 
-  #others(): FileHolder[] {
+  #others(): FilePeer[] {
     const { size } = this.artefact
     return this.#peers.holders().filter(({ bytes }) => size === null || bytes <= size)
   }

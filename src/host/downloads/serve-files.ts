@@ -53,7 +53,7 @@ export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' 
 export interface FileServerOptions {
   readonly protocol: string
   readonly pace: ByteRateLimit
-  look(request: FileRequest, peer: NodeId): Promise<FileStatus>
+  fileStatus(request: FileRequest, peer: NodeId): Promise<FileStatus>
   mayHave(peer: NodeId): boolean
   onBreach(peer: NodeId, why: string): void
 }
@@ -68,7 +68,7 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
     const asked = new TypedStream(stream, REQUEST_CODEC)
     const request = await asked.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { file, from, others, inBlocks = false } = request
-    const { given, ...status } = await giving.look(request, peer)
+    const { given, ...status } = await giving.fileStatus(request, peer)
     const all = receivers.get(file) ?? new Set()
     const before = [...all].findIndex((receiver) => receiver.peer === peer)
     const followers = before === -1 ? all.size : before

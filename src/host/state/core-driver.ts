@@ -16,7 +16,7 @@ import {
   type LeaderRecord,
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
-import type { FounderLevels } from '../../core/consensus/level.ts'
+import type { BootstrapLevels } from '../../core/consensus/level.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
@@ -24,9 +24,9 @@ import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
+import type { SavedDowntime } from '../../core/membership/downtime.ts'
 import { resetMarkOf } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
-import type { KeptSilence } from '../../core/membership/downtime.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
@@ -90,8 +90,8 @@ export interface CoreHost {
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
   keepSigns(signs: HardwareIds): void
-  keepSilence(silence: KeptSilence): void
-  saveFounderLevels(levels: FounderLevels): Promise<void>
+  saveDowntime(downtime: SavedDowntime): void
+  saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
   shun(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
@@ -298,8 +298,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     })
 
   const carryOut = async (effects: readonly Effect[]): Promise<void> => {
-    const founders = effects.findLast((effect) => effect.kind === 'founder-levels')
-    if (founders !== undefined) await save(() => machine.saveFounderLevels(founders.levels))
+    const founders = effects.findLast((effect) => effect.kind === 'bootstrap-levels')
+    if (founders !== undefined) await save(() => machine.saveBootstrapLevels(founders.levels))
     const newest = effects.findLast((effect) => effect.kind === 'persist')
     if (newest?.kind === 'persist') await save(() => machine.save(newest.durable))
     for (const effect of effects) if (running) perform(effect)
@@ -324,13 +324,13 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 
   const probe = async ({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> => {
     const results = await Promise.all(machines.map(({ address }) => machine.isKubeletUnreachable(address)))
-    handle({ kind: 'probed', at, silent: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
+    handle({ kind: 'probed', at, unanswered: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
   }
 
   const perform = (effect: Effect): void => {
     switch (effect.kind) {
       case 'persist':
-      case 'founder-levels':
+      case 'bootstrap-levels':
         return
       case 'send':
         machine.count('message.sent', { kind: effect.message.kind })
@@ -375,8 +375,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       case 'signs':
         machine.keepSigns(effect.signs)
         return
-      case 'silence':
-        machine.keepSilence(effect.silence)
+      case 'downtime':
+        machine.saveDowntime(effect.downtime)
         return
       case 'errand':
         machine.watchGuardedCommand(effect.process)

@@ -3,16 +3,16 @@
  * durations have their own file because earlier releases reject a state file with an unknown key.
  */
 import { join } from 'node:path'
-import { type KeptSilence, keptSilenceSchema } from '../../core/membership/downtime.ts'
+import { type SavedDowntime, savedDowntimeSchema } from '../../core/membership/downtime.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 
 const FILE = 'silence.json'
 
 /** Returns how long each node had been unreachable, or null if the file is missing or damaged. */
-export function readSilence(directory: string): KeptSilence | null {
-  return readJsonFile(join(directory, FILE), keptSilenceSchema)
+export function readDowntime(directory: string): SavedDowntime | null {
+  return readJsonFile(join(directory, FILE), savedDowntimeSchema)
 }
 
-export const keepSilence = (directory: string, silence: KeptSilence): Promise<void> =>
-  writeDurably(join(directory, FILE), JSON.stringify(silence))
+export const saveDowntime = (directory: string, downtime: SavedDowntime): Promise<void> =>
+  writeDurably(join(directory, FILE), JSON.stringify(downtime))

@@ -31,7 +31,7 @@ export interface Offer {
 }
 
 interface Network {
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly isDhcp: boolean
   /** Whether the user requested the unsigned GRUB. */
   readonly isUnsigned: boolean
@@ -49,7 +49,7 @@ export async function writeBootPrograms(
   await mkdir(at('grub'), { recursive: true })
   await copyFile(kernel, at('vmlinuz'))
   await copyFile(initrd, at('initrd'))
-  const early = `set root=(tftp,${network.card.address})\nconfigfile /grub.cfg\n`
+  const early = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
   const grubWith = (driver: string) => ({ early, modules: `tftp ${driver} ${installerModules(arch)}` })
   if (hasBios) await makeGrub(at(BOOT_FILES.bios), `${BIOS}-pxe`, programs, grubWith('pxe'))
   await makeGrub(at(BOOT_FILES.unsigned), uefi, programs, grubWith('efinet'))
@@ -74,16 +74,16 @@ export async function writeBootPrograms(
  */
 const FOLLOWS_PROXY = 'proxy offer'
 
-function whyUnsigned(signed: SignedPrograms | null, { card, isDhcp, isUnsigned }: Network): string | null {
+function whyUnsigned(signed: SignedPrograms | null, { nic, isDhcp, isUnsigned }: Network): string | null {
   if (signed === null) return NEEDS_SECURE_BOOT_OFF
   if (isUnsigned) return 'with --unsigned, machines need Secure Boot off until they are installed'
   if (isDhcp || signed.networkGrub.includes(FOLLOWS_PROXY)) return null
-  return `this image’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. To keep Secure Boot on, use --dhcp on a separate switch, use \`muster image stick\`, or set next-server ${card.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
+  return `this image’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. To keep Secure Boot on, use --dhcp on a separate switch, use \`muster image stick\`, or set next-server ${nic.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
 }
 
 interface BootPlace {
   readonly image: DiskImage
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly url: string
   readonly wipe: readonly string[]
   readonly mark: string
@@ -92,9 +92,9 @@ interface BootPlace {
 /** Writes the GRUB configuration to the TFTP root. Call `writeBootPrograms` first. */
 export async function writeBootFiles(
   tftp: string,
-  { image, card, url, wipe, mark }: BootPlace,
+  { image, nic, url, wipe, mark }: BootPlace,
 ): Promise<void> {
-  const media = `(tftp,${card.address})`
+  const media = `(tftp,${nic.address})`
   await writeFile(join(tftp, 'machines.cfg'), '# Machines that skip the installer.\n')
   await writeFile(join(tftp, 'processor.cfg'), '# Requested by machines with an unsupported CPU.\n')
   const config = [

@@ -27,7 +27,7 @@ export interface Dnsmasq {
 }
 
 interface Options {
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly isDhcp: boolean
   readonly files: BootFiles
   /** An IP address that must not be leased to any machine. */
@@ -81,7 +81,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
 }
 
 export function dnsmasqArguments({
-  card: { name, address, netmask },
+  nic: { name, address, netmask },
   isDhcp,
   files,
   reserved,

@@ -178,7 +178,7 @@ export class Machines {
   }
 
   /** Marks the machines whose network boot has timed out. */
-  look(now: number): void {
+  expire(now: number): void {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
       if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS)

@@ -66,7 +66,7 @@ export async function followMembers(token: Token, options: Options): Promise<() 
     dht: false,
     isInside: () => false,
     isMember: () => true,
-    rules: { fault: () => null, newest: () => 0 },
+    rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => {
       const answer = handleMessage(decodeMessage(bytes))
       if (answer !== null) network.send(from, encodeMessage(answer))

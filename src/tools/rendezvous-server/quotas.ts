@@ -63,7 +63,7 @@ export class RelayQuota implements RelayShare {
     return this.#own.take(bytes, now) || this.#debtMs(bytes, now) === 0
   }
 
-  async turn(): Promise<void> {
+  async waitForBudget(): Promise<void> {
     await sleep(this.#debtMs(0, performance.now()))
   }
 

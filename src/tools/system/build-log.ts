@@ -43,8 +43,8 @@ export class BuildLog {
     }
     const name = /^Get:\d+ \S+ \S+ \S+ (\S+)/.exec(line)?.[1]
     if (name !== undefined) this.#count('Get', 'downloading', name)
-    const [, verb, other = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
-    if (verb === 'Unpacking' || verb === 'Setting up') this.#count(verb, verb.toLowerCase(), other)
+    const [, action, other = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
+    if (action === 'Unpacking' || action === 'Setting up') this.#count(action, action.toLowerCase(), other)
   }
 
   #count(kind: 'Get' | 'Unpacking' | 'Setting up', doing: string, name: string): void {

@@ -6,7 +6,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
-import { type DebianArchitecture, ownDebianArchitecture, PROCESSORS } from './architectures.ts'
+import { CPU_ARCHITECTURES, type DebianArchitecture, ownDebianArchitecture } from './architectures.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
@@ -34,7 +34,7 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
 
 /** Lists the missing build prerequisites other than programs: the Debian keyring and a CPU emulator. */
 export function missingBuildDependencies(arch: DebianArchitecture): Lack[] {
-  const { qemu } = PROCESSORS[arch]
+  const { qemu } = CPU_ARCHITECTURES[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.
   const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
-import { type DebianArchitecture, PROCESSORS } from './architectures.ts'
+import { CPU_ARCHITECTURES, type DebianArchitecture } from './architectures.ts'
 
 /** The pinned Node.js release. A test checks that it matches package-lock.json. */
 export const PINNED_NODE = {
@@ -18,12 +18,12 @@ export const PINNED_NODE = {
 
 /** Whether the running Node.js can be copied. An unpinned release may need libraries that the image lacks. */
 export const hasNodeFor = (arch: DebianArchitecture): boolean =>
-  PROCESSORS[arch].node === process.arch && process.versions.node === PINNED_NODE.version
+  CPU_ARCHITECTURES[arch].node === process.arch && process.versions.node === PINNED_NODE.version
 
 /** Returns the path of a Node.js binary for the architecture, downloading it if necessary. */
 export async function nodeFor(arch: DebianArchitecture, work: string, signal: AbortSignal): Promise<string> {
   if (hasNodeFor(arch)) return process.execPath
-  const name = `node-linux-${PROCESSORS[arch].node}`
+  const name = `node-linux-${CPU_ARCHITECTURES[arch].node}`
   const { version, integrity } = PINNED_NODE
   const folder = join(work, 'node')
   await mkdir(folder)

@@ -193,7 +193,7 @@ describe('what b34da5e0 left beside the state', () => {
   it('is what was done for a rollout', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
-      turn: { kind: 'up', attempt: 9 },
+      state: { kind: 'up', attempt: 9 },
     })
     expect(await lastArmed(join(server, 'os/slots.json'))).toBe('b')
     const kept: string[] = []

@@ -160,12 +160,12 @@ function execute(
       const error =
         guardedCommandError(plan, { node: id, origin: ordered.origin, acceptDowntime }) ??
         leaderError(plan, id, by)
-      if (error !== null) return refusal(error.fault, error.hint, error.later)
+      if (error !== null) return refusal(error.message, error.hint, error.later)
       return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
     case 'run-all': {
       const error = runAllError(plan, command)
-      if (error !== null) return refusal(error.fault, error.hint, error.later)
+      if (error !== null) return refusal(error.message, error.hint, error.later)
       return { changes: { errand: beginGuardedCommands(plan, command, index) }, node: null, name: 'run-all' }
     }
     case 'config': {
@@ -202,7 +202,7 @@ function execute(
       if (id === null) return unknown(command.node)
       if (!isReplaceable(plan)) return lockHeld(plan)
       const error = backupError(plan, id)
-      if (error !== null) return refusal(error.fault, error.hint)
+      if (error !== null) return refusal(error.message, error.hint)
       const changes = beginFromBackup(plan, id, command)
       if (
         command.manifests !== undefined &&

@@ -9,19 +9,23 @@ import { isServer, lockWord, memberOf, type NextPlan, nameOf, type Plan } from '
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
-export interface GuardedCommandFault {
+export interface GuardedCommandError {
   /** The reason why the command is refused. */
-  readonly fault: string
+  readonly message: string
   readonly hint: string
   readonly later: boolean
 }
 
-export const waitError = (fault: string): GuardedCommandFault => ({
-  fault,
+export const waitError = (message: string): GuardedCommandError => ({
+  message,
   hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
 })
-const permanentError = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
+const permanentError = (message: string, hint: string): GuardedCommandError => ({
+  message,
+  hint,
+  later: false,
+})
 
 interface GuardedCommand {
   readonly node: NodeId
@@ -32,7 +36,7 @@ interface GuardedCommand {
 export function guardedCommandError(
   plan: Plan,
   { node, origin, acceptDowntime }: GuardedCommand,
-): GuardedCommandFault | null {
+): GuardedCommandError | null {
   const { act, voters } = plan
   if (memberOf(plan, node) === undefined)
     return permanentError(
@@ -71,7 +75,7 @@ export function guardedCommandError(
  * Refuses to give the disruption lock to the leader, which must transfer leadership first so that another server can
  * monitor the reboot. A single-server cluster is exempt.
  */
-export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
+export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandError | null =>
   node === leader && plan.voters.length > 1
     ? waitError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
     : null

@@ -52,14 +52,14 @@ export interface OutageState {
    */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
-  readonly mending: ReadonlyMap<string, number>
+  readonly recovering: ReadonlyMap<string, number>
 }
 
 /** Returns a state that has these outages and no running timers. */
 export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
-  mending: new Map(),
+  recovering: new Map(),
 })
 
 /** Updates the list of outages. `isWhole` is false if healthy apps were omitted to shorten the app list. */
@@ -72,13 +72,13 @@ export function watchApps(
   const at = new Date(wallMs).toISOString()
   const down = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
   const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
-  const mending = new Map<string, number>()
+  const recovering = new Map<string, number>()
   const outages = before.outages
     .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
     .map((outage) => {
       if (outage.up !== null || outage.isRisk || outage.apps.some((key) => down.has(key))) return outage
-      const since = before.mending.get(outage.down.id) ?? wallMs
-      mending.set(outage.down.id, since)
+      const since = before.recovering.get(outage.down.id) ?? wallMs
+      recovering.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
       return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upClusterEvent(outage, back, at) }
     })
@@ -109,7 +109,7 @@ export function watchApps(
   return {
     outages,
     suspects: new Map(suspects.map(({ key, since, unexcusedSince }) => [key, { since, unexcusedSince }])),
-    mending,
+    recovering,
   }
 }
 

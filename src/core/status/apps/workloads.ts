@@ -52,7 +52,7 @@ export interface AppPod {
   readonly isRunning: boolean
   readonly hasRestarted: boolean
   /** A human-readable reason why the pod cannot run. */
-  readonly fault: string | null
+  readonly failure: string | null
   readonly images: readonly PodImage[]
   readonly pullSecrets: readonly string[]
   readonly claims: readonly string[]
@@ -159,7 +159,7 @@ export class WorkloadIndex {
   readonly read: Workloads
   readonly nodes: ReadonlyMap<string, AppNode>
   /** The unreachable members, and when each was last seen. Their pods count as down, whatever Kubernetes says. */
-  readonly silent: ReadonlyMap<string, number>
+  readonly unreachable: ReadonlyMap<string, number>
   /** The Nodes that are ready and reachable. */
   readonly working: readonly AppNode[]
   /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
@@ -183,8 +183,8 @@ export class WorkloadIndex {
       return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
     }
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
-    this.silent = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
-    this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
+    this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
+    this.working = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
     const apps = read.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
     )
@@ -201,7 +201,7 @@ export class WorkloadIndex {
   }
 
   isServing({ isReady, isLeaving, machine }: AppPod): boolean {
-    return isReady && !isLeaving && !this.silent.has(machine ?? '')
+    return isReady && !isLeaving && !this.unreachable.has(machine ?? '')
   }
 
   /** Counts a workload's ready pods from the pod list, because the workload's status can be stale after a failure. */

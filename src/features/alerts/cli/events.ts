@@ -113,7 +113,7 @@ async function eventsOfAllMachines(
   follow: boolean,
   leaving: AbortSignal,
   take: (event: ClusterEvent) => void,
-  { remark, cluster }: Context,
+  { printNote, cluster }: Context,
 ): Promise<void> {
   // With the remote API, a connection error affects only one machine's query, because each request has its own
   // connection.
@@ -127,7 +127,7 @@ async function eventsOfAllMachines(
           for await (const event of clusterEventsOf(client, id, follow, leaving)) take(event)
         } catch (error) {
           if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
-          remark(`${error.message}; ${error.hint}`)
+          printNote(`${error.message}; ${error.hint}`)
         }
       }),
   )

@@ -70,12 +70,12 @@ export async function archivesFor(
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
     if (known?.archives.some(isOther))
-      context.remark(
+      context.printNote(
         `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
       )
   }
   if (/pullPolicy"?: *["']?Always/i.test(manifest))
-    context.remark(
+    context.printNote(
       'warning: a container with `imagePullPolicy: Always` needs access to its registry, even with --image',
     )
   return all
@@ -123,7 +123,7 @@ async function untilOnMachines(
     if (lacking.length === 0) return
     const [failure] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
     const line = `${joinNames(lacking.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
-    if (line !== lastLine) context.remark(`Waiting for the images on ${line}`)
+    if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
     lastLine = line
   }
   throw new CliError(

@@ -115,7 +115,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   if (isSame) await applyAgain(old, options, context)
   else {
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
-    context.remark(`Waiting for Kubernetes to apply ${name}.`)
+    context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   }
   const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
   await requireWhole(app, missing.length > 0, options, context)
@@ -134,7 +134,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
     .routes(APP_ROUTES)
     .applyAgain({ name, sha256 })
     .catch(nullFromOlderDaemon)
-  if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
+  if (answer?.hasBegun) return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
   throw new CliError(

@@ -127,7 +127,7 @@ export async function settled(
     // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
     if (app !== null && app.state !== 'pending') return app
-    if (app?.reason != null && app.reason !== last?.reason) context.remark(`not yet: ${app.reason}`)
+    if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
   }

@@ -42,13 +42,13 @@ export async function manifestFrom(
       'check that the checksum is for this version of the manifest',
     )
   const reading = readManifest(bytes, label)
-  if (reading.kind === 'fault') throw new UsageError(reading.message, reading.hint)
+  if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
   if (reading.objects.length === 0)
     throw new UsageError(
       `${label} contains no Kubernetes objects`,
       'to delete an app, use `muster app remove NAME`',
     )
-  for (const { message, hint } of reading.warnings) context.remark(`warning: ${message} (${hint})`)
+  for (const { message, hint } of reading.warnings) context.printNote(`warning: ${message} (${hint})`)
   return {
     fileName,
     text: reading.text,

@@ -75,7 +75,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   if (options.dryRun) return print(`${name} would be removed`, warnings)
   await warnAndAsk(warnings, options, context)
   if (app.sha256 !== NO_OBJECTS_SHA256) await sendManifest(name, NO_OBJECTS, app.sha256, options, context)
-  context.remark(`Waiting for Kubernetes to delete the objects of ${name}.`)
+  context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const doing = `deleted the objects of ${name}`
   const { state, reason } = await settled({ name, sha256: NO_OBJECTS_SHA256 }, doing, options, context)
   if (state === 'refused')

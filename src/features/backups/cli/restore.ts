@@ -87,17 +87,17 @@ async function restore(from: string, options: Options, context: Context): Promis
   const status = await client.status()
   const { self, distribution } = status
   const step = versionStep(backup.version, distribution.version)
-  if (step !== null) context.remark(step)
+  if (step !== null) context.printNote(step)
   const isKept = options.keepManifests === true
   const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
-  for (const note of remarks) context.remark(plain(note))
+  for (const note of remarks) context.printNote(plain(note))
   const manifestsDiffer = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
   const manifests = manifestsDiffer
     ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] }
     : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
   const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
-  if (options.yes === true) for (const line of volumes) context.remark(line)
+  if (options.yes === true) for (const line of volumes) context.printNote(line)
   const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })

@@ -26,9 +26,9 @@ export interface BackupSeen {
 /**
  * How long each server gets to save a due backup before the next server tries. This is enough for a large datastore.
  */
-export const BACKUP_TURN_MS = 5 * 60_000
+export const BACKUP_WINDOW_MS = 5 * 60_000
 /** The grace period before a scheduled backup is reported as overdue. It gives each server one or two attempts. */
-export const BACKUP_LATE_MS = 6 * BACKUP_TURN_MS
+export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
   // Intervals count from the Unix epoch, so that all servers compute the same times.
@@ -38,7 +38,7 @@ export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number 
 
 /** Returns the verified backups, except those that a wrong clock dated in the future. */
 const counted = (seen: readonly BackupSeen[], now: number): BackupSeen[] =>
-  seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_TURN_MS)
+  seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_WINDOW_MS)
 
 const newestOf = (seen: readonly BackupSeen[], now: number): number =>
   Math.max(...counted(seen, now).map(({ at }) => at), Number.NEGATIVE_INFINITY)
@@ -59,7 +59,7 @@ export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], 
  * different server goes first for each backup.
  * @param since the time at which this daemon started
  */
-export function isOwnTurn(
+export function isOwnWindow(
   { everyMs }: BackupSchedule,
   due: number,
   since: number,
@@ -70,7 +70,7 @@ export function isOwnTurn(
   const order = [...servers].sort(compareText)
   const first = Math.floor(due / everyMs) % Math.max(1, order.length)
   const place = (order.indexOf(self) - first + order.length) % Math.max(1, order.length)
-  return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_TURN_MS
+  return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_WINDOW_MS
 }
 
 /**

@@ -14,7 +14,7 @@ import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Maps GOARCH names to the architecture names of muster's tarballs. */
-const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+const CPU_ARCHITECTURES: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 
 export interface PackageSearch {
   readonly version: string
@@ -30,9 +30,9 @@ export function musterParts({ version, architectures, folders, program }: Packag
   const parts: BundlePart[] = []
   const remarks: string[] = []
   for (const arch of architectures) {
-    const processor = PROCESSORS[arch]
-    if (processor === undefined) continue
-    const tarball = `muster-${version}-linux-${processor}.tar.gz`
+    const cpu = CPU_ARCHITECTURES[arch]
+    if (cpu === undefined) continue
+    const tarball = `muster-${version}-linux-${cpu}.tar.gz`
     const part = (file: string, from: BundlePart['from']): BundlePart => ({
       what: 'muster',
       name: file,

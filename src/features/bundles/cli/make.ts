@@ -76,7 +76,7 @@ export function addBundleMake(bundle: Command, context: Context): void {
 }
 
 async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
-  const { io, remark, terminal, end } = context
+  const { io, printNote, terminal, end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
   const origin = { caFile: config.origin.caFile, env: config.origin.proxies.reveal() }
@@ -98,7 +98,7 @@ async function make(files: readonly string[], options: Options, context: Context
     folders,
     program: process.argv[1] ?? '',
   })
-  for (const each of remarks) remark(each)
+  for (const each of remarks) printNote(each)
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))
   const progress = progressOn(context)
@@ -116,12 +116,12 @@ async function make(files: readonly string[], options: Options, context: Context
         progress(`${name}: ${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
       onPart: ({ name, arch }, size) => {
         progress('')
-        remark(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
+        printNote(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
       },
       onError: (_, { message, hint }) => {
         progress('')
-        remark(`${terminal.bad('missing:')} ${message}`)
-        remark(`  hint: ${hint}`)
+        printNote(`${terminal.bad('missing:')} ${message}`)
+        printNote(`  hint: ${hint}`)
       },
     },
   ).catch((error: unknown) => {
@@ -130,14 +130,14 @@ async function make(files: readonly string[], options: Options, context: Context
   })
   if (bundle === null) {
     progress('')
-    remark('interrupted: run the same command again to continue')
+    printNote('interrupted: run the same command again to continue')
     return end(EXIT.failed)
   }
   if (options.json) return context.printJson({ file: output, bundle, remarks })
   context.print(bundleTable(bundle).join('\n'))
   context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
   if (bundleBytes(bundle) > FAT_MAX)
-    remark('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
+    printNote('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
 }
 
 /** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */

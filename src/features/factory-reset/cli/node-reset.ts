@@ -70,7 +70,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   if (volumes.length === 0 && hasKubernetes(status))
     volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
   const effects = [...volumes, ...(await featureWarnings(client, [id]))]
-  if (options.yes === true) for (const line of effects) context.remark(line)
+  if (options.yes === true) for (const line of effects) context.printNote(line)
   else {
     const question = [
       `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
@@ -96,7 +96,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   context.print(plain(message))
   const muster = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
   const promote = role === 'server' ? `, and \`${muster} node promote NAME\` makes it a server again` : ''
-  context.remark(
+  context.printNote(
     `\`${muster} status\` shows the reset machine once it has rejoined or is waiting for approval${promote}.`,
   )
 }

@@ -37,7 +37,7 @@ export function nextPull(
   const pod = index.read.placement?.pods.find(({ name, owner }) => name === PULL_POD && owner === null)
   if (pod !== undefined) {
     const isAway = index.working.every(({ name }) => name !== pod.machine)
-    const isOver = !mayPull || isAway || pod.isOver || pod.fault !== null
+    const isOver = !mayPull || isAway || pod.isOver || pod.failure !== null
     return { tried, action: isOver ? { kind: 'end', pod } : { kind: 'wait' } }
   }
   const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`

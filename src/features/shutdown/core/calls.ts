@@ -18,7 +18,7 @@ export const CALL_ANSWER_MS = 4_000
 export const mayOrder = (plan: Plan | null, from: NodeId): boolean => plan !== null && isServer(plan, from)
 
 /** What a server has learned about another member from its shutdown calls. */
-export interface Callee extends Pick<ShutdownPeer, 'answer' | 'said'> {
+export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
   /**
    * The member's boot ID, and how far its uptime is ahead of this server's. Network latency can only lower `aheadMs`,
    * so a deadline that is converted to the member's uptime is never too late.
@@ -26,7 +26,7 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'said'> {
   readonly clock: { readonly boot: string; readonly aheadMs: number } | null
 }
 
-export const UNCALLED: Callee = { answer: 'awaited', said: null, clock: null }
+export const UNCALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
 export function orderFor({ clock }: Callee, record: ShutdownRecord): ShutdownOrder | null {
   const { phase, expected, failure, ...order } = record
@@ -46,7 +46,7 @@ export function afterCall(
   const clock = { boot: report.boot, aheadMs: report.now - now }
   // The member's boot ID is new, so it has no valid shutdown request yet. Call again at once to send the request.
   if (callee.clock?.boot !== report.boot) return { callee: { ...callee, clock }, againMs: 0 }
-  return { callee: { answer: 'given', said: report, clock }, againMs: CALL_AGAIN_MS }
+  return { callee: { answer: 'given', reported: report, clock }, againMs: CALL_AGAIN_MS }
 }
 
 /**
@@ -56,7 +56,7 @@ export function afterCall(
 export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee => ({
   ...server,
   answer: 'given',
-  said: { stage, isServing: server.said?.isServing ?? true, stays: null },
+  reported: { stage, isServing: server.reported?.isServing ?? true, stays: null },
 })
 
 /**

@@ -42,7 +42,7 @@ export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 
   /** Whether the member responded to the last call. */
   readonly answer: 'awaited' | 'given' | 'none'
   /** The member's most recent report. */
-  readonly said: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
+  readonly reported: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
 }
 
 export interface ShutdownView {
@@ -57,9 +57,9 @@ export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 
 type PeerState = z.infer<typeof peerStateSchema>
 
 /** A member counts as down only if both calls and heartbeats fail, because a busy machine may miss a call. */
-export function stateOfPeer({ answer, said, alive }: ShutdownPeer): PeerState {
-  if (said?.stays != null) return 'stays'
-  const hasOrder = said?.stage != null
+export function stateOfPeer({ answer, reported, alive }: ShutdownPeer): PeerState {
+  if (reported?.stays != null) return 'stays'
+  const hasOrder = reported?.stage != null
   if (answer === 'none' && !alive) return hasOrder ? 'off' : 'silent'
   return hasOrder ? 'going' : 'on'
 }
@@ -89,7 +89,7 @@ export const isWorker = (view: ShutdownView): boolean =>
       peer.id < view.self.id &&
       peer.answer === 'given' &&
       stateOfPeer(peer) === 'going' &&
-      peer.said?.isServing === true,
+      peer.reported?.isServing === true,
   )
 
 /**
@@ -129,7 +129,7 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
       return next({ stage: 'servers', remarks: { ...remarks, backup } })
     }
     case 'servers':
-      return until(({ said }) => said?.stage != null && hasReached(said.stage, 'servers'), 'off')
+      return until(({ reported }) => reported?.stage != null && hasReached(reported.stage, 'servers'), 'off')
   }
 }
 

@@ -94,7 +94,7 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
 export function bucketStore(options: S3Options): Store {
   const destination = new S3Destination(options)
   const { region, credentialsFile, origin } = options
-  const look = async (key: string, claim: string) => {
+  const locate = async (key: string, claim: string) => {
     const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
       `${pathOf(key, claim)}/config`,
     )
@@ -119,9 +119,9 @@ export function bucketStore(options: S3Options): Store {
     kind: 'bucket',
     place: () => destination.name,
     claims: (key) => twoLevels((below) => destination.foldersIn(pathOf(key, below))),
-    find: (key, claim) => look(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
+    find: (key, claim) => locate(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
     async findOrCreate(key, claim, pace, like) {
-      const { repository, isThere } = await look(key, claim)
+      const { repository, isThere } = await locate(key, claim)
       if (isThere) return repository
       // Clean up after an interrupted `restic init`, whose leftover key file would make every later attempt fail.
       const path = pathOf(key, claim)

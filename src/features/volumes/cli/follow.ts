@@ -24,7 +24,7 @@ export async function followOrder(
   client: DaemonClient,
   claim: string,
   id: string,
-  { remark }: Context,
+  { printNote }: Context,
 ): Promise<{ message: string; volume: ListedVolume }> {
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
@@ -45,7 +45,7 @@ export async function followOrder(
     const isSameStep = order.progress.split(': ')[0] === shown.text.split(': ')[0]
     if (order.progress === shown.text || (isSameStep && heardAt - shown.at < REPEAT_MS)) continue
     shown = { text: order.progress, at: heardAt }
-    remark(`${claim}: ${order.progress}`)
+    printNote(`${claim}: ${order.progress}`)
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',

@@ -22,6 +22,6 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   if (!isYes(await askFirst(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
-    context.remark((await followOrder(client, claim, id, context)).message)
+    context.printNote((await followOrder(client, claim, id, context)).message)
   }
 }

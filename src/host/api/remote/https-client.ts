@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import { RateLimit } from '../../base/rate-limit.ts'
 import { limitConcurrency } from '../../base/limit-concurrency.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
@@ -62,7 +62,7 @@ interface BoundMember {
 
 export function overHttps(site: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
-  const inTurn = limitConcurrency(CONNECTING_MAX)
+  const limited = limitConcurrency(CONNECTING_MAX)
   const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
   return {
     async open(request, signal) {
@@ -79,7 +79,7 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
         let reached: ReachedMember
         try {
           const addresses = left
-          reached = await inTurn(async () => {
+          reached = await limited(async () => {
             const early = pace.spend(1, performance.now())
             if (early > 0) await sleep(early, undefined, { signal })
             return await reach(site, addresses, wanted, signal)

@@ -38,12 +38,12 @@ import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
-import { type Holding, type HoldingRequest, NO_HOLDING } from './program/version-query.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
+import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
 import { isHealthy, isReady, readinessProblems } from './readiness.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
 import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
@@ -441,7 +441,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return readinessProblems(order, {
       observed,
       isRunning,
-      silent: this.#target.silent,
+      unreachable: this.#target.unreachable,
       told: shown,
       hasNode,
     })
@@ -488,8 +488,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return { version: program.version, sha256 }
   }
 
-  async holding(request: HoldingRequest): Promise<Holding> {
-    return (await this.#supply?.holding(request)) ?? NO_HOLDING
+  async versionReport(request: VersionQuery): Promise<VersionReport> {
+    return (await this.#supply?.versionReport(request)) ?? EMPTY_VERSION_REPORT
   }
 
   stop(): void {

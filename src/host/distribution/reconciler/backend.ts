@@ -5,7 +5,7 @@ import type { LogFields } from '../../../core/events.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
-import type { Holding, HoldingRequest } from '../kubernetes/program/version-query.ts'
+import type { VersionQuery, VersionReport } from '../kubernetes/program/version-query.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -96,7 +96,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   save(order: Order, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
   offerProgram?(order: Order | null, request: ProgramRequest): Promise<ProgramOffer | null>
-  holding?(request: HoldingRequest): Promise<Holding>
+  versionReport?(request: VersionQuery): Promise<VersionReport>
   /** Cancels downloads. */
   stop(): void
 }

@@ -20,7 +20,11 @@ import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
 import { isLogBlank } from '../etcd/blank-log.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
-import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/program/version-query.ts'
+import {
+  EMPTY_VERSION_REPORT,
+  type VersionQuery,
+  type VersionReport,
+} from '../kubernetes/program/version-query.ts'
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -111,8 +115,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return (await this.#backend.offerProgram?.(this.#ownOrder(), request)) ?? null
   }
 
-  async holding(request: HoldingRequest): Promise<Holding> {
-    return (await this.#backend.holding?.(request)) ?? NO_HOLDING
+  async versionReport(request: VersionQuery): Promise<VersionReport> {
+    return (await this.#backend.versionReport?.(request)) ?? EMPTY_VERSION_REPORT
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {

@@ -104,11 +104,11 @@ const nowS = (): number => Math.floor(Date.now() / 1_000)
 const PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts']
 const TOOL_MS = 120_000
 
-async function systemctl(kind: KubernetesKind, verb: string, ...args: string[]): Promise<void> {
-  const result = await runProgram('systemctl', [verb, ...args], { timeoutMs: TOOL_MS })
+async function systemctl(kind: KubernetesKind, action: string, ...args: string[]): Promise<void> {
+  const result = await runProgram('systemctl', [action, ...args], { timeoutMs: TOOL_MS })
   const isMissing = /not loaded|does not exist|No such file/.test(result.stderr)
-  if (!result.ok && !((verb === 'stop' || verb === 'disable') && isMissing))
-    throw serviceFailed(kind, `systemctl ${verb} ${args.join(' ')}`, result.why)
+  if (!result.ok && !((action === 'stop' || action === 'disable') && isMissing))
+    throw serviceFailed(kind, `systemctl ${action} ${args.join(' ')}`, result.why)
 }
 
 export function parseShow(text: string): ServiceStatus {

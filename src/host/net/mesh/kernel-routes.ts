@@ -47,7 +47,7 @@ export class KernelRoutes {
   }
 
   /** Checks the routes and repairs them if needed. Failed repairs are tolerated, as most routes are optional. */
-  async look(order: MeshOrder, isNew: boolean): Promise<void> {
+  async reconcile(order: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextAt
     if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(order)))) return

@@ -97,7 +97,7 @@ export const PUNCH_PROBE_MS = 10
 export const PUNCH_LISTENS = 4
 export const PUNCH_LISTEN_MS = 40
 /** The timeout for one side's step in hole punching. It allows for a round trip and several `wg` calls under load. */
-export const PUNCH_TURN_MS = 2_000
+export const PUNCH_STEP_MS = 2_000
 /** How long to wait after successful hole punching for datagrams still in the tunnel to drain. */
 export const PUNCH_SETTLE_MS = 500
 /** The minimum interval between hole punching attempts with one peer, because each attempt runs `wg` about 14 times. */

@@ -280,7 +280,7 @@ class MeshReconciler implements Mesh {
         this.#isPollRequested = false
         if (!none) await this.#queue.run(() => this.#poll())
       }
-      if (this.#applied === order && !none) await this.#kernelRoutes.look(order, false)
+      if (this.#applied === order && !none) await this.#kernelRoutes.reconcile(order, false)
     } catch (error) {
       this.#fail(problemOf(error))
     }
@@ -333,7 +333,7 @@ class MeshReconciler implements Mesh {
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const lines = linkCommands(this.#name, link, order, endpoints, seen)
     if (lines !== '') this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
-    await this.#kernelRoutes.look(order, true)
+    await this.#kernelRoutes.reconcile(order, true)
     // Enable tunnels only after WireGuard has bound its port, so that no other program receives their datagrams.
     this.#paths.allowTunnels(true)
   }
@@ -380,7 +380,7 @@ class MeshReconciler implements Mesh {
     await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
 
     for (const { path, step } of steps) path.take(step, now)
-    this.#activity.looked(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
+    this.#activity.recordPoll(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
     this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#earliestPollAt)
     if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
   }

@@ -30,7 +30,7 @@ import {
   becameUnresponsive,
   isDoubtful,
   isPunchingDue,
-  isSilent,
+  isUnresponsive,
   nextPathHealth,
   type PathHealth,
 } from './path-health.ts'
@@ -244,7 +244,7 @@ export class PeerPath {
     const { tunnelNetwork } = this.#shared
     const tcp = this.#tcpTunnel
     const isMissing = health.path === 'none' && now - health.since >= TUNNEL_AFTER_MS
-    const isUnanswered = isSilent(health)
+    const isUnanswered = isUnresponsive(health)
     if (tcp?.isOpen !== true && (usesTunnel || isMissing || isUnanswered)) {
       if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).want(now)
     } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {

@@ -22,7 +22,7 @@ const NAMED_MAX = 8
 
 export interface NetworkProblems {
   all(): HostProblem[]
-  look(): void
+  refresh(): void
   stop(): void
 }
 
@@ -99,7 +99,7 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
       ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
       ...peerProblems(redial.failing(), cluster),
     ],
-    look: () => checkSafely(true),
+    refresh: () => checkSafely(true),
     stop: () => {
       stopped = true
       stopPolling()

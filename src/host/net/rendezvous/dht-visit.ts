@@ -59,7 +59,7 @@ export interface RendezvousStatus extends ContactResult {
 }
 
 interface ContactResult {
-  readonly fault: string | null
+  readonly failure: string | null
   readonly seen: string | null
   readonly relays: boolean
 }
@@ -80,7 +80,8 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   })
   try {
     const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
-    if (statuses.every(({ fault }) => fault !== null)) return { statuses, seen: null, keepers: 0, found: [] }
+    if (statuses.every(({ failure }) => failure !== null))
+      return { statuses, seen: null, keepers: 0, found: [] }
     const views = new Map(statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]))
     const outside = observedIps([...views.values()].flatMap((ip) => ip ?? []))
     const { seen } = outside
@@ -156,16 +157,16 @@ async function contact(
     const { protocols, observedAddr } = await node.services.identify.identify(connection, {
       signal: timeout,
     })
-    const fault = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
+    const failure = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
     const seen = observedAddr === undefined ? null : ipOf(observedAddr)
-    return { fault, seen, relays: protocols.includes(ROOM_PROTOCOL) }
+    return { failure, seen, relays: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
     // A refusal may be a rate limit, because public DHT servers accept only eight connections per IP address.
     const busy =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
-    const fault = kind === 'refused' ? busy : text
-    return { fault, seen: null, relays: false }
+    const failure = kind === 'refused' ? busy : text
+    return { failure, seen: null, relays: false }
   }
 }
 

@@ -15,7 +15,7 @@ export function rendezvousProblems(
   { statuses, keepers, found, met }: VisitOutcome,
   hasCluster: boolean,
 ): HostProblem[] {
-  const unreached = statuses.filter(({ fault }) => fault !== null)
+  const unreached = statuses.filter(({ failure }) => failure !== null)
   const reached = `${countOf(statuses) - countOf(unreached)} of ${countOf(statuses)} rendezvous servers answer`
   if (unreached.length === statuses.length) {
     const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${listed(unreached)}`
@@ -54,5 +54,5 @@ const countOf = (statuses: readonly RendezvousStatus[]): number =>
 const listed = (statuses: readonly RendezvousStatus[]): string =>
   statuses
     .slice(0, 4)
-    .map(({ address, fault }) => `${address} (${fault})`)
+    .map(({ address, failure }) => `${address} (${failure})`)
     .join(', ')

@@ -101,7 +101,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     const met = byAddress + byRoom
     outcome = { ...seen, met }
     connected = network.connected().length
-    const open = seen.statuses.filter(({ fault }) => fault === null).length
+    const open = seen.statuses.filter(({ failure }) => failure === null).length
     failingSince = open > 0 && seen.keepers > 0 ? null : (failingSince ?? performance.now())
     options.count('rendezvous.visit', { reached: open > 0 ? 'yes' : 'no' })
     options.log('debug', 'rendezvous.visit', { open, keepers: seen.keepers, found: seen.found.length, met })
@@ -129,7 +129,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
         // depends on the date, so peers would no longer find the old record.
         hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
         callers: network.inboundPeers(),
-        isSilent: (member) => unreachable.has(member),
+        isUnreachable: (member) => unreachable.has(member),
       },
       now,
     )
@@ -138,7 +138,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
   const run = async (): Promise<void> => {
     while (!ending.signal.aborted) {
       const [isPublished, isReached] = await visit().then(
-        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ fault }) => fault === null)] as const,
+        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ failure }) => failure === null)] as const,
         (error: unknown) => {
           options.log('warn', 'rendezvous.failed', { message: String(error) })
           return [false, true] as const

@@ -22,7 +22,7 @@ export interface Reachability {
   readonly hasMoved: boolean
   /** The connected peers that dialled this machine from other sites. */
   readonly callers: readonly string[]
-  isSilent(member: string): boolean
+  isUnreachable(member: string): boolean
 }
 
 export class VisitSchedule {
@@ -40,9 +40,9 @@ export class VisitSchedule {
     if (isSettled) this.#settledAt = now
   }
 
-  stands({ hasMoved, callers, isSilent }: Reachability, now: number): void {
+  stands({ hasMoved, callers, isUnreachable }: Reachability, now: number): void {
     for (const caller of callers) this.#callers.add(caller)
-    const isMissed = [...this.#callers].some(isSilent)
+    const isMissed = [...this.#callers].some(isUnreachable)
     this.#missedSince = isMissed ? (this.#missedSince ?? now) : null
     const isLong = this.#missedSince !== null && now - this.#missedSince >= LOST_MS
     if (!this.#mustRepublish && (hasMoved || isLong)) this.#mustRepublish = this.#early.take(1, now)

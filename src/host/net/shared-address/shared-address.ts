@@ -191,7 +191,7 @@ class AddressController implements SharedAddress {
     const outcome = await this.#held.hold(address, card, order.hold.until)
     if (outcome.kind === 'unchanged') return
     this.#fails = outcome.kind === 'failed'
-    if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.fault)]
+    if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.error)]
     else if (!outcome.isLate) this.#checkDuplicate()
   }
 

@@ -16,7 +16,7 @@ import type { ClusterCaller } from '../../net/rpc/collect.ts'
 import { itemFrom, itemsFromAnyServer } from '../../net/rpc/collect.ts'
 
 export interface HealthPoller {
-  look(): Promise<ClusterHealth>
+  poll(): Promise<ClusterHealth>
 }
 
 /** How long results are reused before members are polled again. The dashboard itself refreshes every 2 s. */
@@ -146,7 +146,7 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
   }
 
   return {
-    async look() {
+    async poll() {
       const seen = status()
       const now = { atMs: performance.now(), unreachable: unreachableIds(seen) }
       const isChanged = now.unreachable !== began.unreachable

@@ -28,7 +28,7 @@ export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
   /** @param isBrief saves API calls by explaining only why apps are down, and not why they are degraded */
   apps(isBrief: boolean): Promise<readonly AppHealth[]>
-  remarks(): Promise<AppWarnings>
+  appWarnings(): Promise<AppWarnings>
   volumes(): Promise<readonly Volume[]>
 }
 
@@ -83,7 +83,7 @@ export function localHealth({
       const endpoints = endpointsOf(index, own.status().cluster.address?.address)
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
     },
-    async remarks() {
+    async appWarnings() {
       const index = indexOf(await readAll())
       return {
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),

@@ -72,7 +72,7 @@ export interface Preflight {
 
 export function startPreflight(options: PreflightOptions): Preflight {
   const { prospect, first, status, planned, traffic, onProblems, log, routes = readKernelRoutes } = options
-  const isFounded = (): boolean => planned() !== null
+  const isFormed = (): boolean => planned() !== null
   const { meshPort, interfaceName } = prospect
   const hasMesh = prospect.cluster.vpnMode !== 'none'
   const neighbours = new Neighbours()
@@ -94,7 +94,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
   const reportProblems = (more: readonly string[] = []): void =>
     onProblems([...own.map(({ code }) => code), ...more])
   const recheck = async (): Promise<void> => {
-    const found = isFounded() ? null : await runChecks(prospect)
+    const found = isFormed() ? null : await runChecks(prospect)
     routesThen = found?.routes ?? routesThen
     setProblems(found?.problems ?? [])
     reportProblems()
@@ -114,7 +114,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     setProblems([...own.filter((problem) => !isRangeOverlap(problem)), ...found])
     reportProblems()
   }
-  const beforeBootstrap = (): readonly HostProblem[] => (isFounded() ? [] : own)
+  const beforeBootstrap = (): readonly HostProblem[] => (isFormed() ? [] : own)
 
   const reportFor = (peer: NodeId): NeighbourReport => {
     const { self, cluster } = status()

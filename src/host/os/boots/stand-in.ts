@@ -34,9 +34,9 @@ export function readStandIn(root: string): StandIn | null {
   const commandLine = read('proc/cmdline').toString()
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null
-  const { assessment, fault } = layoutOf(KAIROS_PATHS)
+  const { assessment, bootError } = layoutOf(KAIROS_PATHS)
   const fell = fallbackTriggerOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
-  const detail = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
+  const detail = printable(read(slot === 'passive' ? bootError : ERROR_IN_RECOVERY).toString())
   const why =
     fell === undefined ? null : `${CAUSES[fell]}${detail === '' || fell !== 'boots' ? '' : ` (${detail})`}`
   if (slot === 'passive') return why === null ? null : inPassive(why)

@@ -26,24 +26,24 @@ export function stagedIn(
 
 /** Returns the attempt number of the current upgrade or rollback if the machine is ready to reboot, or else null. */
 export function drainedFor(
-  turn: RolloutStepState,
+  state: RolloutStepState,
   { trial }: SlotStatus,
   { armReboots }: EngineTraits,
 ): number | null {
-  if (turn.kind !== 'ready' && turn.kind !== 'down') return null
-  return turn.undoes !== null || armReboots || trial?.attempt === turn.attempt ? turn.attempt : null
+  if (state.kind !== 'ready' && state.kind !== 'down') return null
+  return state.undoes !== null || armReboots || trial?.attempt === state.attempt ? state.attempt : null
 }
 
 /** Returns the attempt number of the scheduled trial boot, provided that it can be cancelled without a reboot. */
 export function armedIn(
-  turn: RolloutStepState,
+  state: RolloutStepState,
   { trial, booted, next }: SlotStatus,
   { rollbackReboots }: EngineTraits,
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
   // Also check the slot that boots next, because the update tool may have changed it before staging was interrupted.
-  return turn.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? turn.attempt : null
+  return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 
 export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | null =>

@@ -50,8 +50,8 @@ export async function readRolloutStep(directory: string): Promise<RolloutStepMem
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
   const retried =
     tried === null || tried.again === null ? null : { digest: tried.digest, attempt: tried.again }
-  const turn = decodeState(rollout ?? NONE, tried)
-  return { turn, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
+  const state = decodeState(rollout ?? NONE, tried)
+  return { state, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
 }
 
 async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> {
@@ -76,49 +76,49 @@ export async function writeRolloutStep(directory: string, known: RolloutStepMemo
 type Done = Omit<Rollout, 'staged' | 'isEmpty'>
 const NONE: Done = { emptied: null, rebooted: null, givenUp: null, refused: null, takenBack: null }
 
-const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
+const rolloutOf = ({ state, image, isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NONE,
-  ...encodeState(turn),
+  ...encodeState(state),
 })
 
 /** Converts a rollout step's state to the fields of rollout.json, where a null boot ID means "in an earlier boot". */
-function encodeState(turn: RolloutStepState): Partial<Done> {
-  if (turn.kind === 'idle') return {}
-  const { attempt } = turn
+function encodeState(state: RolloutStepState): Partial<Done> {
+  if (state.kind === 'idle') return {}
+  const { attempt } = state
   const before = { attempt, bootId: null }
-  switch (turn.kind) {
+  switch (state.kind) {
     case 'staging':
-      return { staging: { attempt, bootId: turn.bootId } }
+      return { staging: { attempt, bootId: state.bootId } }
     case 'ready':
     case 'down': {
-      const here = { attempt, bootId: turn.bootId }
-      const emptied = { ...here, isBack: turn.undoes !== null }
-      return { emptied, rebooted: turn.kind === 'down' ? here : null, takenBack: turn.undoes }
+      const here = { attempt, bootId: state.bootId }
+      const emptied = { ...here, isBack: state.undoes !== null }
+      return { emptied, rebooted: state.kind === 'down' ? here : null, takenBack: state.undoes }
     }
     case 'up':
-      return { rebooted: { attempt, bootId: turn.bootId }, takenBack: turn.undoes }
+      return { rebooted: { attempt, bootId: state.bootId }, takenBack: state.undoes }
     case 'trial':
-      return { emptied: { ...before, isBack: false }, rebooted: turn.isOrdered ? before : null }
+      return { emptied: { ...before, isBack: false }, rebooted: state.isOrdered ? before : null }
     case 'leaving':
-      return { givenUp: { attempt, bootId: turn.bootId }, rebooted: turn.isOrdered ? before : null }
+      return { givenUp: { attempt, bootId: state.bootId }, rebooted: state.isOrdered ? before : null }
     case 'fallen':
       return { givenUp: before }
     case 'withdrawn':
       return { takenBack: attempt }
     case 'refused':
-      return { refused: { attempt, reason: turn.reason } }
+      return { refused: { attempt, reason: state.reason } }
     case 'again':
       return {}
   }
 }
 
 /** Returns the new content of the `second-try` file, or null if the file should stay unchanged. */
-function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
-  if (turn.kind === 'again') return { digest: turn.digest, ran: turn.attempt, again: turn.attempt }
-  if (turn.kind !== 'trial' || turn.isCounted) return null
-  const { digest, attempt: ran } = turn
+function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
+  if (state.kind === 'again') return { digest: state.digest, ran: state.attempt, again: state.attempt }
+  if (state.kind !== 'trial' || state.isCounted) return null
+  const { digest, attempt: ran } = state
   return { digest, ran, again: retried?.digest === digest ? retried.attempt : null }
 }
 

@@ -51,13 +51,13 @@ export class CertificateRenewal {
     for (let restMs = Math.random() * HOUR_MS; ; restMs = HOUR_MS) {
       await sleep(restMs, null, { signal, ref: false }).catch(() => undefined)
       if (signal.aborted) return
-      await this.look().catch((error: unknown) =>
+      await this.reconcile().catch((error: unknown) =>
         this.#options.log('warn', 'certificates.not-renewed', { message: String(error) }),
       )
     }
   }
 
-  async look(now = Date.now()): Promise<void> {
+  async reconcile(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = runRestart } = this.#options
     const order = this.#options.order()
     // Without a service manager there is no service to restart: k3s or k0s restarts together with muster.

@@ -15,10 +15,10 @@ import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
 // --- Problems with the binary ---
 
-export const noBinary = (kind: KubernetesKind, looked: readonly string[]): DatastoreError =>
+export const noBinary = (kind: KubernetesKind, searched: readonly string[]): DatastoreError =>
   failure(
     `${kind}.no-binary`,
-    `${kind} is not installed on this machine: the binary was not found at ${looked.join(', ')}`,
+    `${kind} is not installed on this machine: the binary was not found at ${searched.join(', ')}`,
     `install a ${kind} release binary on this machine, or on one server, which then shares the binary with the other machines`,
   )
 

@@ -21,7 +21,7 @@ export class ServerToJoin {
   }
 
   /** The names of the servers that did not respond to the last probe. */
-  get silent(): readonly string[] {
+  get unreachable(): readonly string[] {
     return this.#unreachable
   }
 

@@ -19,7 +19,7 @@ import {
   PUNCH_LISTEN_MS,
   PUNCH_LISTENS,
   PUNCH_SETTLE_MS,
-  PUNCH_TURN_MS,
+  PUNCH_STEP_MS,
 } from '../mesh-timing.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
@@ -176,7 +176,7 @@ export class HolePunching {
     this.#tunnel.hold()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_TURN_MS)
+    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_STEP_MS)
   }
 
   #enqueue(step: () => Promise<void>): void {

@@ -54,8 +54,8 @@ export class Observers {
     const isDue = (this.isEager && (hasRouter || unsure > 0)) || this.#rounds % QUIET_ROUNDS === 0
     this.#rounds += 1
     if (!isDue) return this.#late(peers.filter((peer) => direct.has(peer)))
-    const inTurn = peers.toSorted((a, b) => (this.#asked.get(a) ?? 0) - (this.#asked.get(b) ?? 0))
-    const next = inTurn.slice(0, hasRouter ? ASKED : Math.min(Math.max(unsure, 1), ASKED))
+    const oldestFirst = peers.toSorted((a, b) => (this.#asked.get(a) ?? 0) - (this.#asked.get(b) ?? 0))
+    const next = oldestFirst.slice(0, hasRouter ? ASKED : Math.min(Math.max(unsure, 1), ASKED))
     for (const peer of next) this.#asked.set(peer, ++this.#questions)
     return next
   }

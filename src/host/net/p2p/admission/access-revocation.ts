@@ -7,7 +7,7 @@ import type { Gatekeeper } from './connection-gater.ts'
 import { remoteIp } from './strangers.ts'
 
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
-const REVOKED_NOTICE_MS = 500
+const REVOKED_GRACE_MS = 500
 /**
  * If a new connection closes within this time, the peer is assumed to have rejected it. Duplicate connections are
  * closed later than this (CLOSE_AFTER_MS in connections.ts), so they do not count as rejections.
@@ -57,7 +57,7 @@ export function startAccessRevocation(
       const timer = setTimeout(() => {
         timers.delete(timer)
         for (const peer of peers) if (blocked.isRevoked(peer)) connections.abort(peer, new Error('revoked'))
-      }, REVOKED_NOTICE_MS)
+      }, REVOKED_GRACE_MS)
       timers.add(timer)
     },
     renew: (psk) => {

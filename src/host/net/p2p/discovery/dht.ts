@@ -32,7 +32,7 @@ const PUT_PAUSE_MIN_MS = 1_000
 const PUT_PAUSE_MAX_MS = 60_000
 
 export interface RecordRules {
-  fault(key: string, value: Uint8Array): string | null
+  validate(key: string, value: Uint8Array): string | null
   newest(values: readonly Uint8Array[]): number
 }
 
@@ -53,7 +53,7 @@ export function musterDht(
     maxInboundStreams: INBOUND_STREAMS_MAX,
     validators: {
       muster: (key, value) => {
-        const why = rules.fault(new TextDecoder().decode(key), value)
+        const why = rules.validate(new TextDecoder().decode(key), value)
         if (why === null) return
         ports.count('network.dht.refused')
         // Throttle this warning so that forged records cannot flood the log. Throttle per reason, because libp2p does

@@ -35,7 +35,7 @@ export interface FarPeers {
 
 interface FarPeersOptions {
   readonly connections: Pick<Connections, 'to' | 'peers'>
-  readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'look'>
+  readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'pingNow'>
   meshMs(peer: string): number | null
   tell(far: readonly FarPeer[]): void
 }
@@ -87,7 +87,7 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
 
   const measure = async (peer: string): Promise<void> => {
     const connection = connections.to(peer)
-    if (connection !== null) await evaluate(peer, connection, await roundTrips.look(connection))
+    if (connection !== null) await evaluate(peer, connection, await roundTrips.pingNow(connection))
   }
 
   // Recheck the peers' latency periodically. This adds no pings, because it uses the cached round-trip times.

@@ -34,7 +34,7 @@ export class RoundTrips<Target extends object> {
   }
 
   /** Pings now and returns the minimum of the recent samples, or Infinity if there are none. */
-  async look(target: Target): Promise<number> {
+  async pingNow(target: Target): Promise<number> {
     const known = this.#knownOf(target, performance.now())
     await Promise.race([this.#measured(target, known), sleep(ANSWER_MS, undefined, { ref: false })])
     return Math.min(...known.samples)

@@ -14,9 +14,9 @@ const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
 const GUARANTEED_BURST = 128 * 1024
 
 export interface RelayShare {
-  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link turn} before sending more. */
+  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link waitForBudget} before sending more. */
   passed(bytes: number, sendingMs: number): boolean
-  turn(): Promise<void>
+  waitForBudget(): Promise<void>
   /** Whether the relay's CPU budget allows forwarding a datagram. If not, the caller drops the datagram. */
   mayPass(bytes: number): boolean
 }
@@ -38,7 +38,7 @@ export class RelayBudget {
         const debtMs = this.#work.spend(sendingMs * WORK_PER_SENDING, now)
         return own.take(bytes, now) || (debtMs === 0 && this.#waiting.size === 0)
       },
-      turn: () =>
+      waitForBudget: () =>
         new Promise((resolve) => {
           if (this.#waiting.size === 0) this.#next()
           this.#waiting.set(pair, [...(this.#waiting.get(pair) ?? []), resolve])

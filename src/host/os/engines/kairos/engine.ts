@@ -275,14 +275,14 @@ export class KairosEngine implements SlotEngine {
    * @returns whether the machine should reboot to try its normal system once more
    */
   async cameUp(): Promise<boolean> {
-    const { assessment: path, fault } = this.#layout
+    const { assessment: path, bootError } = this.#layout
     const booted = await this.#booted()
     const env = await this.#env(path)
     const { changes, isAgain } = assessment.afterBoot(booted, env)
     await this.#assess(env, changes)
     const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
-    if (isNormalBoot && (await this.#disk.size(fault)) !== null)
-      await this.#disk.writable(() => this.#disk.remove(fault))
+    if (isNormalBoot && (await this.#disk.size(bootError)) !== null)
+      await this.#disk.writable(() => this.#disk.remove(bootError))
     return isAgain
   }
 
