@@ -16,12 +16,11 @@ const V1 = { control: 'freezer.state', on: 'FROZEN', off: 'THAWED', state: 'free
 const V2 = { control: 'cgroup.freeze', on: '1', off: '0', state: 'cgroup.events', frozen: 'frozen 1' }
 const freezerOf = (pod: string) => (existsSync(join(pod, V1.control)) ? V1 : V2)
 
-/** Freezes the cgroups, and thaws them when stdin closes or the timeout expires. */
+/** Freezes the cgroups for each line on stdin, and thaws them when stdin closes or the timeout expires. */
 const GUARD = `
 seconds=$1 on=$2 off=$3; shift 3
 trap : HUP INT TERM
-for file; do echo "$on" > "$file"; done
-timeout "$seconds" cat
+timeout "$seconds" sh -c 'while read -r _; do for file; do echo "$0" > "$file"; done; done' "$on" "$@"
 for file; do echo "$off" > "$file"; done`
 
 /** The fraction of the maximum pause after which the pods are thawed. The rest allows for freezing and thawing. */
@@ -57,9 +56,12 @@ export async function whilePaused(
   const over = new AbortController()
   const end = (): void => over.abort(late)
   const ended = once(guard, 'exit').then(end, end)
+  guard.stdin.on('error', end)
   try {
     while (!(await areFrozen())) {
       over.signal.throwIfAborted()
+      // Repeat the request: cgroup v1 can stay in FREEZING if a process forks while the cgroup freezes.
+      guard.stdin.write('\n')
       await clock.sleep(2)
     }
     await job(over.signal)
