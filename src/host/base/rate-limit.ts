@@ -78,11 +78,12 @@ export class KeyedRateLimits {
   }
 
   take(key: string, now: number): boolean {
-    if (this.#all.size >= KEYS_MAX) {
-      for (const [other, budget] of this.#all) if (budget.isFull(now)) this.#all.delete(other)
-    }
     const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    if (this.#all.size < KEYS_MAX) this.#all.set(key, budget)
+    // Evict the least recently used key, so that a busy sender stays limited when the table is full.
+    this.#all.delete(key)
+    const [oldest] = this.#all.keys()
+    if (oldest !== undefined && this.#all.size >= KEYS_MAX) this.#all.delete(oldest)
+    this.#all.set(key, budget)
     return budget.take(1, now)
   }
 }
