@@ -7,6 +7,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
 import { bringRelease, type Released, release } from '../../lab/machines/released.ts'
+import { until } from '../../lab/machines/until.ts'
 import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
 import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
 import {
@@ -156,10 +157,22 @@ export function testMixedCluster(commit: string, level: number): void {
       const env = await (await OriginServer.start(lab)).publishK3s(tested, NEXT_VERSION)
       const old = cluster.host(1)
       old.install(bringRelease(lab, made))
-      await old.startDaemon(
-        hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env },
-      )
+      const options = hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env }
+      await old.startDaemon(options)
       for (const host of hosts.slice(1)) await host.startDaemon({ env })
+      if (hasK3s) {
+        const hasFetched = (host: LabHost) => logged(host, 'content.fetched').length > 0
+        const isDeleted = () => logged(old, 'content.removed').length > 0
+        await until('k3s is downloaded or deleted', () => isDeleted() || hosts.some(hasFetched), {
+          timeoutMs: 120_000,
+        })
+        // Earlier releases can delete the binary that they have just offered. docs/updating-muster.md advises a restart.
+        if (isDeleted()) {
+          console.log('the earlier release deleted its shared copy of k3s, and is restarted')
+          await old.stop()
+          await old.startDaemon(options)
+        }
+      }
       const view = await untilReady(hosts)
       const versions = [...view.values()].map(({ distribution }) => distribution.version)
       expect(versions).toEqual(hosts.map(() => (hasK3s ? FIRST_VERSION : NEXT_VERSION)))

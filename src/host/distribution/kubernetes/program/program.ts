@@ -32,6 +32,8 @@ import { versionIn } from './program-info.ts'
 import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
+/** How often to repeat the request for a binary while it downloads. A server stops sharing it when muster restarts. */
+const REPEAT_REQUEST_MS = 15_000
 
 export interface InstalledProgram {
   readonly path: string
@@ -137,7 +139,9 @@ export async function fromServers(
   const path = join(directory, fetchedName(kind, sha256))
   const progress = ({ problem }: Progress): void => onProblem(problem && notFromServers(kind, problem))
   const artefact = { sha256, size: null, url: null, name: `${kind} ${given.version}` }
-  await replaceFile(await store.ensure(artefact, { signal, progress }), path, 0o755)
+  const repeat = setInterval(() => void ask?.(request, signal).catch(() => undefined), REPEAT_REQUEST_MS)
+  const stored = await store.ensure(artefact, { signal, progress }).finally(() => clearInterval(repeat))
+  await replaceFile(stored, path, 0o755)
   if ((await checksums.sha256(path)) !== sha256) return null
   return verified(path, version, sources)
 }

@@ -5,7 +5,7 @@ export class SharedFiles {
   readonly #store: ArtefactStore | null
   readonly #count: (counter: string) => void
   readonly #offered = new Set<string>()
-  #keptLast: string | null = null
+  #kept: readonly string[] | null = null
 
   constructor(store: ArtefactStore | null, count: (counter: string) => void) {
     this.#store = store
@@ -14,8 +14,8 @@ export class SharedFiles {
 
   /** Keeps the files with these checksums in the content store, and deletes all other files. */
   keep(sha256s: readonly string[]): void {
-    if (this.#store === null || sha256s.join() === this.#keptLast) return
-    this.#keptLast = sha256s.join()
+    if (this.#store === null || sha256s.join() === this.#kept?.join()) return
+    this.#kept = sha256s
     // Forget deleted files, so that they are shared again if they are needed later.
     for (const sha256 of this.#offered) if (!sha256s.includes(sha256)) this.#offered.delete(sha256)
     void this.#store.keep(sha256s).catch(() => this.#count('content.not-cleared'))
@@ -26,6 +26,8 @@ export class SharedFiles {
     if (this.#store === null) return
     for (const { sha256, path } of files) {
       if (this.#offered.has(sha256)) continue
+      // Keep the file first, because other components clean up the store at any time.
+      if (this.#kept?.includes(sha256) === false) this.keep([...this.#kept, sha256])
       await this.#store.offer(sha256, path)
       this.#offered.add(sha256)
     }

@@ -1,7 +1,12 @@
 /** Such as the CA of a recovered k0s, which joiners need. */
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { sha256Hex } from '../../../../../src/host/base/files/checksum.ts'
 import type { ArtefactStore } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
+import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
@@ -22,4 +27,23 @@ test('a file is offered once, and anew after it was not kept for a time', async 
   files.keep([AUTHORITY.sha256])
   await files.offer([AUTHORITY])
   expect(offered).toHaveLength(2)
+})
+
+test('an offered file survives a cleanup by another component', async ({ onTestFinished }) => {
+  const directory = await mkdtemp(join(tmpdir(), 'muster-shared-'))
+  const content = await startContent({
+    directory: join(directory, 'content'),
+    bytesPerSecond: null,
+    origin: { caFile: null, env: {} },
+    log: () => undefined,
+    count: () => undefined,
+  })
+  onTestFinished(() => content.stop().then(() => rm(directory, { recursive: true })))
+  const file = { sha256: sha256Hex(Buffer.from('k3s')), path: join(directory, 'k3s') }
+  await writeFile(file.path, 'k3s')
+  const files = new SharedFiles(content, () => undefined)
+  files.keep([])
+  await files.offer([file])
+  for (const owner of ['os', 'bundles', 'apps'] as const) await content.keep([], owner)
+  expect(await content.isShared(file.sha256)).toBe(true)
 })
