@@ -1,10 +1,11 @@
 /** Good and defective changes on the real k3s with its add-ons, as a client at the shared address sees them. */
 import { spawn } from 'node:child_process'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { Request } from '../../lab/bench/apps/client.ts'
 import {
+  CONTAINERD_PATH,
   EXAMPLE_APP,
   supplyAddOns,
   TILL_APP,
@@ -50,6 +51,24 @@ spec:
     matchExpressions: [{key: pod-template-hash, operator: DoesNotExist}, {key: app, operator: DoesNotExist}]
 `
 
+/** Configures the point-to-point plugin of Debian's containernetworking-plugins. */
+const INSTALL_CNI = `mkdir -p /etc/cni/net.d
+cat >/etc/cni/net.d/00-ptp.conflist <<END
+{"cniVersion": "1.0.0", "name": "ptp", "plugins": [
+  {"type": "ptp", "ipMasq": true, "ipam": {"type": "host-local", "subnet": "10.42.0.0/24", "routes": [{"dst": "0.0.0.0/0"}]}},
+  {"type": "portmap", "capabilities": {"portMappings": true}}]}
+END
+cat >${dirname(CONTAINERD_PATH)}/cni.toml <<END
+version = 3
+[plugins.'io.containerd.cri.v1.runtime'.cni]
+bin_dirs = ["/usr/lib/cni"]
+END`
+
+const SLOW_APP = daemonSet('slow', '/run').replace(
+  'volumeMounts',
+  'readinessProbe: {initialDelaySeconds: 100, exec: {command: [busybox, "true"]}}, volumeMounts',
+)
+
 let site: UpgradeSite
 let requests: Request[] = []
 
@@ -79,7 +98,7 @@ async function untilServing(traefiks = 1): Promise<void> {
   requests = []
 }
 
-function useSite(servers: number, spare: number): void {
+function useSite(servers: number, spare: number, { hasOwnCni = false } = {}): void {
   beforeAll(async () => {
     const cluster = await createCluster({
       name: `k3s-bad-${servers}`,
@@ -91,11 +110,14 @@ function useSite(servers: number, spare: number): void {
       settings: {
         bin: testedK3s.binary,
         args: WITH_ADD_ONS,
+        ...(hasOwnCni && { flannel: 'none' }),
         agent: { args: WITH_ADD_ONS.filter((arg) => arg !== WITHOUT_METRICS) },
       },
     })
     site = new UpgradeSite(cluster)
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
+    if (hasOwnCni)
+      expect(await cluster.host(1).exec(['sh', '-ec', INSTALL_CNI])).toMatchObject({ exitCode: 0 })
     await site.start(cluster.lab.hosts.slice(0, servers))
     await kubectl('apply -f -', APPS.join('---\n'))
     const client = await cluster.lab.addHost()
@@ -267,5 +289,19 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     await eventually('the add-ons are gone', async () => !/coredns|svclb/.test(await kubectl('get pods -A')))
     await site.muster('run', '--accept-downtime', '--', 'true')
     expect(lastPasses()[0]).toMatchObject({ skipped: expect.stringContaining('dns (no ready DNS pod)') })
+  })
+})
+
+describeNeeds(['containerd', 'images'], 'a single server with another CNI', () => {
+  useSite(1, 0, { hasOwnCni: true })
+
+  it('keeps a good image without waiting for a slow app', async () => {
+    const readyPods = () => kubectl('get daemonset slow -o jsonpath={.status.numberReady}')
+    await kubectl('apply -f -', SLOW_APP)
+    await eventually('the slow app is ready', async () => (await readyPods()) === '1')
+    await site.upgrade('good', '--accept-downtime', '--health-deadline', '3m')
+    expect(await site.outcome('good')).toMatchObject({ state: 'done' })
+    expect(lastPasses()).toMatchObject([{ skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+$/) }])
+    expect(await readyPods()).toBe('0')
   })
 })
