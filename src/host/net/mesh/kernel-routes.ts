@@ -8,6 +8,7 @@
  * If a VPN's table is consulted first, such as Tailscale's with `10.0.0.0/8` or an exit node, it would capture all mesh
  * traffic. A policy rule then sends the mesh range to the main table.
  */
+
 import { createSocket } from 'node:dgram'
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -16,6 +17,7 @@ import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
+import { problemOf } from './mesh-problems.ts'
 import { runNetworkTool } from './network-tools.ts'
 
 /** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
@@ -71,9 +73,7 @@ export class KernelRoutes {
       serviceRoutes(interfaceName, services()),
       `route get ${neighbourOf(address)}\n`,
     ].join('')
-    // `ip route get` fails if a `prohibit` route covers the mesh range. Some VPNs install one while disconnected.
-    const route = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
-    const device = route === null ? 'prohibit' : deviceIn(route.stdout)
+    const device = await routedDevice(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
     if (device === null || device === interfaceName) return
     const own = podsBypassMesh() ? ['iif', 'lo'] : []
     const rule = ['rule', 'add', ...own, ...policyRuleFor(cidr)]
@@ -127,11 +127,13 @@ const routeGetSchema = z.array(z.object({ type: z.string().optional(), dev: z.st
  * Returns the interface name in the output of `ip route get`. Returns null if the destination is local, which happens
  * when kube-proxy assigns a peer's address to a local interface.
  */
-function deviceIn(text: string): string | null {
+export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'>>): Promise<string | null> {
   try {
-    const [route] = routeGetSchema.parse(JSON.parse(text.trim().split('\n').at(-1) ?? ''))
+    const [route] = routeGetSchema.parse(JSON.parse((await lookup).stdout.trim().split('\n').at(-1) ?? ''))
     return route?.type === 'local' ? null : (route?.dev ?? null)
-  } catch {
-    return null
+  } catch (error) {
+    // The lookup fails with "Permission denied" if a `prohibit` route covers the mesh range. Some VPNs install one
+    // while disconnected. Other failures, such as a timeout, say nothing about the routes.
+    return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }
