@@ -200,3 +200,7 @@ const nodeSummarySchema = nodeSchema.transform(
     taints: spec.taints,
   }),
 )
+
+/** Returns metadata that makes a patch fail with status 409 if the Node has changed since it was read. */
+export const versionPrecondition = ({ resourceVersion }: KubernetesNode): object =>
+  resourceVersion === null ? {} : { resourceVersion }

@@ -5,11 +5,12 @@
  * The kubelet's credentials are sufficient: the Node authorizer and NodeRestriction let a kubelet cordon its own Node,
  * and list and evict its own pods.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../node-drainer.ts'
-import { type KubernetesApi, KubernetesApiError, type KubernetesNode } from '../api.ts'
+import { type KubernetesApi, KubernetesApiError, type KubernetesNode, versionPrecondition } from '../api.ts'
 import type { Distro } from '../distro.ts'
 import { isDrainable } from '../pods.ts'
 import type { Pod } from '../schemas.ts'
@@ -121,7 +122,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
       await withNode(async (api, node) => {
         if (!(CORDONED in node.annotations)) return
         await api.patchNode(node.name, {
-          metadata: { annotations: { [CORDONED]: null }, ...versionOf(node) },
+          metadata: { annotations: { [CORDONED]: null }, ...versionPrecondition(node) },
           spec: { unschedulable: null },
         })
         log('info', 'drain.uncordoned', { node: node.name })
@@ -130,14 +131,10 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
   }
 }
 
-/** Returns a precondition that fails the patch if the Node has changed, for example through an operator's cordon. */
-const versionOf = ({ resourceVersion }: KubernetesNode): object =>
-  resourceVersion === null ? {} : { resourceVersion }
-
 async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOptions['log']): Promise<void> {
   if (node.isCordoned) return
   await api.patchNode(node.name, {
-    metadata: { annotations: { [CORDONED]: 'for a reboot' }, ...versionOf(node) },
+    metadata: { annotations: { [CORDONED]: 'for a reboot' }, ...versionPrecondition(node) },
     spec: { unschedulable: true },
   })
   log('info', 'drain.cordoned', { node: node.name })
