@@ -6,7 +6,7 @@
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { proxiesIn } from '../../config/local/host-settings.ts'
 import { fileNameOf } from '../../config/reading/checksums.ts'
-import { readConfig } from '../../config.ts'
+import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
@@ -139,8 +139,7 @@ const WAIT_MS = 60_000
 
 export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
-    const { origin } = readConfig({ files: [], env, flags: {}, mayBeMember: true })
-    return { caFile: origin.caFile, env: origin.proxies.reveal() }
+    return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
     return { caFile: null, env: proxiesIn(env) }
   }

@@ -7,10 +7,9 @@ import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { Departure } from '../../core/status/apps/volumes.ts'
 import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
-import { hasKubernetes } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { plain } from '../terminal/plain.ts'
-import { nullIfUnanswered, VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { nullIfUnanswered, readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import { CliError } from './errors.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
@@ -36,7 +35,7 @@ export async function previewDeparture(
   { id, name }: Pick<StatusNode, 'id' | 'name'>,
   allowUnchecked = false,
 ): Promise<string[]> {
-  const volumes = hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []
+  const volumes = await readClusterVolumes(client, status)
   if (kind !== 'revoke') {
     // Daemons up to 0.3.0 do not check whether the machine has a volume's last replica, so the CLI checks for them.
     const checkHere = (): CommandAnswer | null => {

@@ -69,6 +69,12 @@ export interface OriginSettings {
   readonly k3s: Secret<ReleaseSource>
 }
 
+/** Returns the CA file and the proxy variables in the form that the download functions accept. */
+export const originOptionsOf = ({ origin }: HostSettings) => ({
+  caFile: origin.caFile,
+  env: origin.proxies.reveal(),
+})
+
 /** The machine-local k3s settings, which are never shared with the cluster. */
 export interface LocalK3s {
   /** The path of the binary. If null, muster uses the binary in PATH or the cluster's release. */

@@ -103,7 +103,7 @@ class LeaderTerm {
   }
 
   async #watch(api: KubernetesApi): Promise<void> {
-    for (; !this.#signal.aborted; await sleep(POLL_MS, undefined, { signal: this.#signal })) {
+    for (; !this.#signal.aborted; await this.#options.clock.sleep(POLL_MS, this.#signal)) {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
       for (const item of items) this.#updateCache('ADDED', item)
@@ -126,7 +126,7 @@ class LeaderTerm {
       // Read the cluster state once for all resources, because most are finished and need only one step.
       const seen = this.#clusterState()
       for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
-      await sleep(POLL_MS, undefined, { signal: this.#signal }).catch(() => undefined)
+      await this.#options.clock.sleep(POLL_MS, this.#signal).catch(() => undefined)
     }
   }
 

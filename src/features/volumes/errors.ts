@@ -1,3 +1,4 @@
+/** Defines the errors of volume operations. */
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'

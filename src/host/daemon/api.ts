@@ -73,7 +73,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     async order(command, by) {
-      const self = driver.status().nodes.find(({ id }) => id === base.identity.id)
+      const self = () => driver.status().nodes.find(({ id }) => id === base.identity.id)
       const given = withDowntime(command, by, config.os.acceptDowntime)
       return architectureMismatch(command, self) ?? (await sendThroughFeatures(features, driver, given, by))
     },

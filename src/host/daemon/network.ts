@@ -24,7 +24,7 @@ export async function openNetwork(
     privateKey,
     listen: config.listen,
     meshPort: config.meshPort,
-    remembered: await readRememberedPeers(config.stateDirectory),
+    remembered: readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
       validate: (key, value) => leaderRecordError(crypto, driver.era(), key, value),

@@ -1,7 +1,13 @@
 /** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
-import { carriedError, keepCarried, undoCarried, updateUnencryptedCopy } from '../../config.ts'
+import {
+  carriedError,
+  keepCarried,
+  originOptionsOf,
+  undoCarried,
+  updateUnencryptedCopy,
+} from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -96,7 +102,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     ...report,
     directory: join(config.stateDirectory, 'content'),
     bytesPerSecond: config.contentRate,
-    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    origin: originOptionsOf(config),
   })
   opened.defer(() => content.stop())
   network.onOpen((joined) => {
@@ -139,7 +145,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
       releases: {
         source: config.origin.k3s.reveal(),
-        origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+        origin: originOptionsOf(config),
         queryVersions: k3sVersionQuerier({
           status: () => core.driver.status(),
           ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),

@@ -245,9 +245,7 @@ describe('the data that ff7c959e stored', () => {
   })
 
   it('has the peers, and how k3s was started', async () => {
-    expect(await readRememberedPeers(at('node-2'))).toMatchObject([
-      { addresses: ['/ip4/10.77.0.1/tcp/7946'] },
-    ])
+    expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
   })

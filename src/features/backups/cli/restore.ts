@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { volumeLines } from '../../../cli/framework/affected-volumes.ts'
+import { readClusterVolumes, VOLUMES_UNKNOWN } from '../../../cli/framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -96,7 +96,8 @@ async function restore(from: string, options: Options, context: Context): Promis
     ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] }
     : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
-  const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
+  const affected = await readClusterVolumes(client, status)
+  const volumes = affected === null ? [VOLUMES_UNKNOWN] : restoreLines(affected, Date.parse(backup.at))
   if (options.yes === true) for (const line of volumes) context.printNote(line)
   const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)

@@ -8,7 +8,7 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { ARCHES } from '../../../config/cluster/k3s.ts'
 import { inManual } from '../../../config/manual.ts'
-import { type NodeConfig, readConfig } from '../../../config.ts'
+import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
 import { withRelease } from '../../../tools/system/k3s-release.ts'
@@ -79,7 +79,7 @@ async function make(files: readonly string[], options: Options, context: Context
   const { io, printNote, terminal, end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
-  const origin = { caFile: config.origin.caFile, env: config.origin.proxies.reveal() }
+  const origin = originOptionsOf(config)
   const architectures = architecturesIn(options)
   const leaving = io.leaving()
   if (options.k3s && config.settings.cluster.distribution !== 'k3s')

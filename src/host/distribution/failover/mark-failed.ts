@@ -37,7 +37,7 @@ export async function markAsFailed(
   api: Requests,
   machine: LostMachine,
   isRepeat: boolean,
-  readVolumes: ReadReplicatedVolumes = async () => [],
+  readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const node = await readObject(api, nodePath(machine.name), nodeSchema)
   // A k0s controller may run without a kubelet, and then has no Node.

@@ -24,7 +24,7 @@ const upgrade = (...arches: (string | null)[]): Command => ({
   },
   dryRun: true,
 })
-const self = (slot: string | null) => ({ os: { slot, version: null, digest: null } })
+const self = (slot: string | null) => () => ({ os: { slot, version: null, digest: null } })
 
 it('an upgrade with images for other machines alone is refused, in a dry run too', () => {
   expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({

@@ -1,8 +1,9 @@
 /** Saves peer addresses to disk, so that a restarted daemon finds its peers without mDNS or configured addresses. */
-import { readFile } from 'node:fs/promises'
+
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 import type { KnownPeer } from '../dialling/peer-store.ts'
 
 const FILE = 'peers.json'
@@ -17,13 +18,8 @@ const schema = z.array(
   z.strictObject({ id: z.string().max(128), addresses: z.array(z.string().max(256)).max(64) }),
 )
 
-export async function readRememberedPeers(directory: string): Promise<readonly KnownPeer[]> {
-  try {
-    return schema.parse(JSON.parse(await readFile(join(directory, FILE), 'utf8')))
-  } catch {
-    return []
-  }
-}
+export const readRememberedPeers = (directory: string): readonly KnownPeer[] =>
+  readJsonFile(join(directory, FILE), schema) ?? []
 
 export interface PeersFile {
   stop(): Promise<void>
