@@ -132,8 +132,8 @@ class SwitchingDistribution implements Distribution {
   }
 
   /**
-   * Whether the downloaded Kubernetes files can be deleted. The distribution kind `none` does not prove that they are
-   * unused, because the kind is also `none` while the cluster's settings are still unknown.
+   * Whether the cluster is known not to run Kubernetes, so that the downloaded k3s or k0s files can be deleted. A
+   * `kind` of `none` alone does not prove that, because `kind` is also `none` until the cluster's settings are known.
    */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
@@ -165,7 +165,9 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.checkBackup(backup)
   }
 
-  /** Looks up the reconciler on each call, because a switch of distribution replaces it. */
+  /**
+   * Forwards each call to the current reconciler, which changes when the machine switches between etcd, k3s and k0s.
+   */
   readonly drainer: NodeDrainer = {
     drain: (signal) => this.#reconciler.drainer.drain(signal),
     uncordon: () => this.#reconciler.drainer.uncordon(),

@@ -39,7 +39,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
 }
 
 const POLL_MS = 5_000
-/** The maximum retry backoff, in poll intervals. Retries are expensive, because each may read a whole image. */
+/** The maximum delay before a failed upgrade action is retried, in poll intervals. A retry may read a whole image. */
 const BACKOFF_POLLS_MAX = 12
 /** Download progress is rounded to this many steps, to limit the status updates gossiped to other machines. */
 const STEPS = 20

@@ -232,7 +232,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   async whyEnd(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
-    // Stop reporting the previous start's failure once the joining etcd member responds.
+    // Report why etcd last exited until etcd works again. A member that is still joining counts as working as soon as
+    // it responds.
     const isJoining = order.action === 'join' && observed.memberState !== 'unknown'
     if (!isJoining && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
     return null

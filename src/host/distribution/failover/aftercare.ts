@@ -16,7 +16,7 @@ import { resolveReleasedPods } from './released-pods.ts'
  * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
  */
 const FAST_POLL_MS = 400
-/** The maximum number of fast polls. If the replacement pod is still not ready after them, polling slows down. */
+/** How many times to poll at the fast interval while waiting for the replacement of a failed machine's pod. */
 const FAST_POLLS_MAX = 300
 const PENDING_POLL_MS = 3_000
 const IDLE_MS = 30_000
@@ -30,7 +30,8 @@ export function startFailoverCleanup(
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
-      // Do not also require a healthy datastore, because the reported health lags by seconds after an etcd election.
+      // Every server runs the cleanup, even if its status says that etcd is unhealthy. That status remains for seconds
+      // after etcd has elected a new leader, so waiting for it would delay the cleanup.
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)

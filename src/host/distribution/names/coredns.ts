@@ -22,9 +22,12 @@ export interface PodNamesOptions extends LocalControlPlane {
   readonly log: WriteLog
 }
 
-/** How often to check for changed names. The kubelet and CoreDNS need another minute to pick up a change anyway. */
+/**
+ * How often to check whether the machines' DNS names have changed. Faster polling would gain little, because an updated
+ * ConfigMap takes about a minute to reach CoreDNS.
+ */
 const POLL_MS = 10_000
-/** How often unchanged names are reapplied, in case another program has rewritten the Corefile. */
+/** How often to rewrite the machines' DNS names to CoreDNS even if unchanged, in case its Corefile was overwritten. */
 const REAPPLY_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {

@@ -40,7 +40,9 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   isExternal?(order: Order): boolean
   /** Whether an interrupted bootstrap left data from which k3s or k0s cannot start. */
   isBootstrapBroken?(order: Order): boolean
-  /** Whether the data comes from a first start that never completed, so that nothing depends on it. */
+  /**
+   * Whether the etcd data was left by a cluster bootstrap that never completed. No other server relies on such data.
+   */
   isUnfinished?(order: Order): boolean
   /** Whether the etcd cluster has removed this member, even if the process did not exit with that error. */
   wasRemoved?(): boolean
@@ -48,7 +50,10 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   explainForeign?(): DatastoreError | null
   /** Rolls back an interrupted restore, and returns whether there was one. */
   undoRestore?(order: Order): Promise<boolean>
-  /** Moves all data aside, the marker file last, and returns the new path. */
+  /**
+   * Moves the datastore's data to a backup directory, and returns that directory's path. The marker file, which
+   * identifies the data's cluster, moves last, so that an interrupted move leaves no unidentified data.
+   */
   setAside(epoch: number): Promise<string>
   aside(): string[]
   /**

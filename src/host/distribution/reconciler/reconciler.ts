@@ -5,9 +5,9 @@
  *     data is ours → program downloaded → ports free → files written → running → learner → voter → ready
  *
  * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a reboot,
- * never starts anything before the desired state is known, and never deletes data (rules 4 and 8). It restarts a
- * program only for a new role or new settings, or if the program is already unusable, because the quorum may depend on
- * it (rule 6).
+ * never starts anything before the desired state is known, and never deletes data (rules 4 and 8 of docs/protocol.md).
+ * It restarts a program only for a new role or new settings, or if the program is already unusable, because the quorum
+ * may depend on it (rule 6 of docs/protocol.md).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -93,7 +93,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   apply(order: DistributionOrder): void {
     const before = this.#loop.order
     if (!this.#loop.apply(order)) return
-    // Only changes that affect this node reset the restart backoff.
+    // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
     if (!isDeepStrictEqual(ownPart(order), before && ownPart(before))) this.#backend.service.forgetFailures()
   }
 
@@ -135,7 +135,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   async #pass(order: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
-    // There is no desired state yet. If old data blocks the bootstrap, poll often to notice when an operator moves it.
+    // Nothing has to run yet. Poll more often if old cluster data is on disk: that data prevents this machine from
+    // forming a cluster, so muster should notice quickly when an operator moves the data away.
     if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
     const own = this.#isOwn(order) ? order : null
     const isPrepared = own === null || this.#backend.prepare(own)
@@ -163,8 +164,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
     if (!isPrepared) return POLL_BLOCKED_MS
-    // Look for a running process again, to avoid starting a second one. The first search misses a process that a
-    // crashed daemon had forked but that had not called exec yet.
+    // Check once more for a running etcd, k3s or k0s, to avoid starting a duplicate. If the previous daemon crashed
+    // just after forking the process, the process may not have been recognisable at the earlier check.
     if (await service.adopt()) return this.#loop.pollMs()
     const launch = await this.#backend.start(order, desired)
     if (launch !== null) {
@@ -188,9 +189,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // If the plan tells a member with corrupt data to rejoin, assume that the etcd cluster has removed the member.
-        // The local etcd cannot start, so it cannot report the removal. No data is lost, because the other members have
-        // a copy.
+        // Also treat this etcd member as removed if its data is corrupt and the plan tells it to rejoin. Normally the
+        // local etcd reports its own removal, but it cannot start with corrupt data. Rejoining loses no data, because
+        // the other members have a copy.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -218,8 +219,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Restart the bootstrap only if a previous daemon left the incomplete data. Each new bootstrap keeps the old data,
-    // so starting over after every crash would fill the disk.
+    // Do not restart an unfinished bootstrap if this daemon has already started the service, or the service is running.
+    // Each new bootstrap keeps a copy of the old data, so starting over throughout a crash loop would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)

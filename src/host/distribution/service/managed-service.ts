@@ -142,7 +142,8 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       return true
     },
     async start(launch) {
-      // If a unit of the same name that muster did not write is running, starting muster's unit would have no effect.
+      // Fail if a k3s or k0s service that muster did not install is running. muster uses the same service name, so the
+      // init system would consider muster's service already started and keep the other process.
       for (const each of ROLES) {
         const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
         if (isForeign && (await manager.status(each)).pid !== null)

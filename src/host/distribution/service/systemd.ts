@@ -10,9 +10,9 @@ import type { Launch } from './service.ts'
 import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
 /**
- * The directory of muster's systemd drop-in. It is under /run, so that the drop-in does not outlive muster. The file
- * name sorts last in order to override the override.conf of Kairos' provider, which starts k3s with EdgeVPN's
- * arguments.
+ * The directory for the systemd drop-in that enforces muster's command line for k3s or k0s. It is under /run, so that a
+ * reboot removes the drop-in. The drop-in's name sorts last, so that it takes precedence over the override.conf in
+ * which Kairos' own provider sets different k3s arguments.
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
@@ -24,7 +24,8 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(directory, program.services[role], '.service.env')
   const unit = (role: NodeRole): string => `${program.services[role]}.service`
-  // The journal is read only from this time on, because older lines may refer to data that has been moved aside.
+  // The time from which the unit's journal is read, in Unix seconds. Older lines could report errors about a data
+  // directory that muster has since replaced.
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))

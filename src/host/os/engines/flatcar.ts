@@ -125,7 +125,8 @@ export class FlatcarTool implements SlotTool {
     }
     await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])
     if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
-    // Without this reset, update_engine accepts no further update until the next reboot.
+    // If the cancelled update has not booted yet, clear update_engine's "reboot needed" status. Otherwise update_engine
+    // accepts no further update until the next reboot.
     if (previous === booted) await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
   }
 

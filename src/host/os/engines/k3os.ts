@@ -81,7 +81,10 @@ export class K3osTool implements SlotTool {
     return null
   }
 
-  /** Restores the previous version. The kernel is switched first, because it works with both root file systems. */
+  /**
+   * Switches the kernel and then the root file system back to the previous version. An interruption between the two
+   * steps leaves a bootable machine, because the previous kernel also works with the new root file system.
+   */
   async rollback({ from }: ArmedSlot): Promise<void> {
     if (from === null || (await this.#link(`${ROOT}/current`)) === from) return
     await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM])

@@ -43,8 +43,8 @@ export class KairosAgentTool implements SlotTool {
     const mode = MODES[(await this.#agent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#agent('state', 'get', 'kairos.version')).trim() || null
     const staged = await this.#shell.noted(STAGED)
-    // Once an upgrade is staged, the running image is in the passive slot, although kairos-agent still reports
-    // `active`.
+    // Staging an upgrade moves the running image from the active slot to the passive slot. kairos-agent keeps reporting
+    // `active` as the booted slot, so correct its answer.
     const booted = staged !== null && mode === 'active' ? 'passive' : mode
     const slots = ['active', 'passive', 'recovery'].map((slot) => ({
       slot,
@@ -139,9 +139,10 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /**
-   * Protects the working passive image before an upgrade. kairos-agent overwrites the passive image with the active
-   * image, so the failed active image is first replaced by a copy of the passive image. Meanwhile, the passive slot is
-   * the boot default. The active entries' boot counters are removed, so that the passive entries do not inherit them.
+   * Copies the working passive image over the failed active image before an upgrade. kairos-agent's upgrade moves the
+   * active image to the passive slot, which would otherwise destroy the only working image. During the copy, the
+   * passive slot is the boot default. The boot counters of the active entries are removed, because the upgrade would
+   * carry them over to the passive entries.
    */
   async #keepPassive(): Promise<void> {
     await this.#run('bootctl', 'set-default', PASSIVE)

@@ -39,7 +39,10 @@ const recordSchema = z.strictObject({
       own: name.nullable(),
       from: name.nullable(),
       bootId: name,
-      /** Whether the tool has set the slot to boot next. From then on, booting another slot counts as a fallback. */
+      /**
+       * Whether the update tool has selected the new slot for the next boot. If it has, and another slot boots, muster
+       * concludes that the new image failed.
+       */
       isSet: z.boolean(),
     })
     .nullable(),
@@ -163,7 +166,8 @@ export class ToolEngine implements SlotEngine {
       await this.#write({ ...record, staged: { slot: there.slot, own: there.digest, digest: target.digest } })
       return
     }
-    // Staging may overwrite the previous image, so the last confirmed upgrade can no longer be rolled back.
+    // Forget the last successful upgrade, so that it can no longer be rolled back. Staging the new image may overwrite
+    // the slot to which that rollback would return.
     const ended = record.ended?.how === 'confirmed' ? null : record.ended
     const begun = { ...record, staged: null, ended }
     await this.#write(begun)
@@ -194,7 +198,8 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // A retry reuses the attempt number, so a failed trial boot must not count as already scheduled.
+    // Do nothing if this upgrade attempt's trial boot is already scheduled. If that boot has happened and failed
+    // (`isFallen`), this call is a retry with the same attempt number, and must schedule the boot again.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -260,9 +265,9 @@ export class ToolEngine implements SlotEngine {
       }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Ask the update tool why the boot failed only if the slot was selected for booting, because a partly written slot
-    // is also marked as bad. If the tool reboots by itself, always ask, because `isSet` may not have been saved in
-    // time.
+    // Ask the update tool why the new slot failed only if the slot was selected for booting (`isSet`). Otherwise a
+    // partly written slot, which is also marked as bad, would look like a failed boot. If selecting the slot reboots
+    // the machine (`armReboots`), assume that it was selected, because the reboot can prevent saving `isSet`.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }

@@ -8,7 +8,10 @@ import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts
 export interface GuardedCommandDrain {
   /** Drains the machine for a cluster-wide command (`muster run --all`). @throws DrainError */
   drain(over: AbortSignal): Promise<void>
-  /** Starts a drain for a local `muster run` and returns its state. The CLI polls while the answer is `later`. */
+  /**
+   * Starts draining the node for a local `muster run`, without waiting. Returns the answer `later` until the drain has
+   * finished, which makes the CLI ask again.
+   */
   ask(attempt: number): CommandAnswer
   stop(): Promise<void>
 }

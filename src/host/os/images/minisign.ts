@@ -135,7 +135,7 @@ function base64(text: string, length: number): Buffer | null {
   return bytes.length === length && bytes.toString('base64') === text ? bytes : null
 }
 
-/** The key's ID is little-endian in the file. */
+/** Formats a minisign key ID as hex. Key and signature files store the ID in little-endian byte order. */
 const keyId = (bytes: Buffer): string =>
   Buffer.from(bytes.subarray(2, 2 + ID_BYTES))
     .reverse()

@@ -73,7 +73,7 @@ export interface ClusterRebooters {
   stop(): Promise<void>
 }
 
-/** How often to check for leadership, which determines how soon a new leader scans the cluster. */
+/** How often this server checks whether it is the leader. Only the leader scans for reboot operators such as kured. */
 const POLL_MS = 10_000
 /** The interval between scans of the cluster, because a reboot operator can be installed at any time. */
 const RESCAN_MS = 10 * 60_000

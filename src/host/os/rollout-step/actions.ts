@@ -30,7 +30,10 @@ export interface CarriedConfig {
 export interface RolloutStepActionsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
-  /** Returns whether pods already failed to start, or were unreachable, before this rollout step. */
+  /**
+   * Returns whether pods on this machine were already failing to start or unreachable before the rollout step. If so,
+   * an OS rollback proceeds even if the drain times out.
+   */
   readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
@@ -154,11 +157,12 @@ export class RolloutStepActions {
     const { image } = this.#record
     if (image?.number !== number)
       throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
-    // Install the image before the drain, so that the node does not sit drained during a long download. The exception
-    // is a system on which undoing the installation would need a reboot.
+    // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
+    // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
+    // reboot (`rollbackReboots`), drain first, because the drain may fail.
     const isEarly = stageArms && !rollbackReboots
     if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
-    // Drain before the remaining boot loader changes, so that a failed drain leaves the current image as the default.
+    // Drain before the steps below select the new image for the next boot, so that a failed drain skips them.
     if (!(await this.#drain(attempt, ordered))) return
     if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
@@ -267,7 +271,8 @@ export class RolloutStepActions {
       log('info', 'slots.disarmed', { attempt })
     } else if (state.kind === 'staging' || state.kind === 'ready')
       await this.#record.move(state, withdrawn(state))
-    // Do not record the rollout step as cancelled, because the reboot was already requested and may still happen.
+    // In the state `down`, muster has already requested the reboot, which may still happen. Record the rollout step as
+    // finished (`up`) instead of cancelled.
     else if (state.kind === 'down') await this.#record.move(state, { ...state, kind: 'up' })
   }
 

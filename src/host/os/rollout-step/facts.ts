@@ -42,7 +42,8 @@ export function armedIn(
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
-  // Also check the slot that boots next, because the update tool may have changed it before staging was interrupted.
+  // If staging was interrupted, no trial boot is recorded, but the update tool may already have selected the new slot
+  // for the next boot. Treat that selection as a scheduled trial boot too.
   return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 
@@ -51,7 +52,10 @@ export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | n
     ? null
     : (slots.find(({ slot, digest }) => slot !== booted.slot && digest === trial.digest)?.version ?? null)
 
-/** Whether a new image is still set to boot after its rollout step ended. Some systems need a reboot to undo that. */
+/**
+ * Whether a new OS image is still selected for the next boot. This can outlast a cancelled rollout step, because some
+ * update tools cannot undo the selection without a reboot.
+ */
 export const isLeftArmed = (
   { trial, staged, booted }: SlotStatus,
   { stageArms, rollbackReboots }: EngineTraits,

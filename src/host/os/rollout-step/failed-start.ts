@@ -75,7 +75,8 @@ export async function judgeFailedStart(
   try {
     const engine = await find()
     if (engine === null) return null
-    // Keep the trial boot unconfirmed, because the OS may already have marked this boot as successful.
+    // If a new OS image is on trial, mark it as unconfirmed in the boot loader again. Some systems mark every boot as
+    // successful, which would disable the fallback to the old image.
     await engine.begin()
     const { trial, fallback, booted } = await engine.status()
     const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest

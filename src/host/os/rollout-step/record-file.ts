@@ -63,9 +63,9 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * Saves the state of the rollout step. rollout.json is written before the `second-try` file, so that a power cut
- * between the writes only repeats the step. In the opposite order, a pending retry would be mistaken for a retry whose
- * reboot has already happened.
+ * Saves the state of the rollout step to rollout.json, and then to `second-try`, the file that records the retry of a
+ * failed trial boot. A power cut between the writes only repeats the step. In the opposite order, rollout.json could
+ * still record the first try's reboot, and muster would conclude that the retry had already rebooted.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
@@ -114,7 +114,7 @@ function encodeState(state: RolloutStepState): Partial<Done> {
   }
 }
 
-/** Returns the new content of the `second-try` file, or null if the file should stay unchanged. */
+/** Returns the content of the file that tracks the retry of a failed trial boot, or null if it needs no update. */
 function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
   if (state.kind === 'again') return { digest: state.digest, ran: state.attempt, again: state.attempt }
   if (state.kind !== 'trial' || state.isCounted) return null
@@ -122,7 +122,10 @@ function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
   return { digest, ran, again: retried?.digest === digest ? retried.attempt : null }
 }
 
-/** Reconstructs the state of the rollout step from the stored fields, using the newest attempt in any field. */
+/**
+ * Reconstructs the state of the rollout step from its files. Each stored field names the upgrade attempt that it
+ * belongs to, and the highest attempt number identifies the current attempt.
+ */
 function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
   const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
@@ -137,7 +140,8 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // Older muster releases may not save `takenBack` (the attempt being undone) until the reboot, so it defaults to 0.
+    // For a rollback (`isBack`), `takenBack` is the number of the upgrade attempt that is being undone. Use 0 if it is
+    // missing, because older muster releases may not save it until the reboot.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -45,7 +45,9 @@ export type RolloutStepState =
   | (Attempted & {
       readonly kind: 'trial'
       readonly digest: string
-      /** Whether muster requested the reboot. False if a power cut booted the new image early. */
+      /**
+       * Whether muster requested the reboot into the new image. False after an unplanned reboot, such as a power cut.
+       */
       readonly isOrdered: boolean
       /** Whether the boot loader counts boot attempts, and so retries the image by itself. */
       readonly isCounted: boolean
@@ -206,8 +208,8 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
- * Returns the state of a cancelled rollout step. A cancelled rollback keeps the attempt number of the original upgrade,
- * so that the upgrade is not reported as failed.
+ * Returns the state of a cancelled rollout step. If the step was a rollback, the state names the upgrade attempt that
+ * was being undone. Otherwise, a later boot of the old image would be reported as a failure of that upgrade.
  */
 export const withdrawn = (
   state: Exclude<RolloutStepState, { readonly kind: 'idle' }>,

@@ -3,7 +3,10 @@ import { type Command, type CommandAnswer, no } from '../../../core/plan/command
 import type { StatusNode } from '../../../core/status/status.ts'
 import { platformArchitecture } from '../images/oci.ts'
 
-/** @param self returns this machine's status. The check is skipped if the machine has no OS slots. */
+/**
+ * Returns a refusal if the command is an OS upgrade that has no image for this machine's architecture, or else null.
+ * @param self returns this machine's status. The check is skipped if the machine has no OS slots.
+ */
 export function architectureMismatch(
   command: Command,
   self: () => Pick<StatusNode, 'os'> | undefined,

@@ -186,7 +186,8 @@ async function offerNative(
   }
   const pinned = (await pin?.(ref)) ?? ref
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
-  // Only plain ostree needs the commit in the reference. rpm-ostree receives the commit in the digest field.
+  // Every machine must install the same OSTree commit. With plain ostree, the commit is part of the reference
+  // (`BRANCH@COMMIT`). With rpm-ostree, the reference stays unchanged and the commit is passed as `digest`.
   const spec = kind === 'ostree' ? pinned : ref
   return { version, images: [{ digest, arch: null, size: null, source: `ref:${spec}`, signature: null }] }
 }

@@ -24,7 +24,8 @@ export class KeptImages {
   constructor(path: string, keep: (sha256s: readonly string[]) => void) {
     this.#path = path
     this.#keep = keep
-    // An unreadable list of kept images counts as empty, because a running rollout registers its images again.
+    // If the file that lists the OS images to keep is unreadable, start with an empty list. A rollout in progress adds
+    // its images to the list again.
     this.#kept = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
     this.#notify()
   }

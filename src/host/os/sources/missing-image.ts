@@ -2,7 +2,10 @@
 import type { Progress } from '../../downloads/content.ts'
 import type { FetchProgress } from '../slot-controller.ts'
 
-/** How long to wait before reporting a missing image. This is longer than a reboot, including memory tests. */
+/**
+ * How long to wait before reporting that no machine has an OS image. The only machine with the image may be rebooting,
+ * so the wait is longer than a slow reboot.
+ */
 const GRACE_PERIOD_MS = 10 * 60_000
 
 export interface DelayedProgress extends Disposable {

@@ -4,7 +4,7 @@ import type { SlotKind } from '../slot-settings.ts'
 
 /** The maximum length of a reference. The reference and a timestamp must fit in the rollout's `digest` field. */
 const LENGTH_MAX = 200
-/** The maximum length of a version. The version and a date must fit in the rollout's `version` field. */
+/** The maximum length of an OS version. It leaves room to append a date within the rollout's `version` field. */
 const VERSION_MAX = 110
 
 interface NativeForm {

@@ -23,9 +23,12 @@ import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
-/** The number of uploads to keep, which allows for two attempts with two architectures each. */
+/** How many uploaded files to keep: enough for two upgrades, each with images for two CPU architectures. */
 const UPLOADS_MAX = 4
-/** Converting a container archive needs this multiple of its size, for the archive, layers, files and final image. */
+/**
+ * The disk space needed to convert a container archive, as a multiple of the archive's size. The archive, its layers,
+ * the extracted files and the resulting image are all on disk at the same time.
+ */
 const CONTAINER_FACTOR = 4
 
 const uploadSchema = z.object({
@@ -53,7 +56,7 @@ export class Uploads {
   readonly #parts: ContentStore
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #open = new Map<string, PartialFile>()
-  /** For each delta upload, the latest chunk whose block IDs were received. */
+  /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
   readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()

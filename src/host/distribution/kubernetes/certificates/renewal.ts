@@ -101,7 +101,10 @@ export class CertificateRenewal {
   }
 }
 
-/** Runs the restart command. It survives the daemon's exit, so that the service is not left stopped. */
+/**
+ * Runs the command that restarts k3s or k0s, and returns whether it succeeded. The command is not killed if muster
+ * exits, because an interrupted restart could leave the service stopped.
+ */
 async function runRestart([program = '', ...command]: readonly string[]): Promise<boolean> {
   const options = { reject: false, cleanup: false, stdio: 'ignore' } as const
   return (await execa(program, command, options)).exitCode === 0

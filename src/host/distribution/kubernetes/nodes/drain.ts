@@ -31,7 +31,7 @@ export interface DrainOptions {
 
 /** The delay before retrying a refused eviction, which is the same as in `kubectl drain`. */
 const REFUSED_MS = 5_000
-/** The poll interval for terminating pods. It is short, because a reboot is waiting. */
+/** How often a drain checks whether the evicted pods have terminated. A longer interval would delay the reboot. */
 const LEAVING_MS = 1_000
 /** The minimum time for which a drain keeps trying to reach the API server, even with a drain timeout of 0. */
 const REACH_MS = 60_000

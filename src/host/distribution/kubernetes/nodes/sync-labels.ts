@@ -78,8 +78,8 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // Check for --node-ip to confirm that k3s' annotation lists the flags from config.yaml, where muster sets both flags.
-  // Only then does a missing --node-external-ip prove that the external IP is no longer configured.
+  // k3s lists its flags in a Node annotation, so a missing --node-external-ip means that no external IP is configured.
+  // Trust that list only if it contains --node-ip, which shows that it includes the flags from muster's config.yaml.
   return (
     EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
   )

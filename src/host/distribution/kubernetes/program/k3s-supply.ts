@@ -201,8 +201,8 @@ export class K3sSupply {
   /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
   #testedVersion(others: readonly VersionResponse[], search: Search): string | null {
     const { version } = this.#options.source.tested
-    // Refuse to choose if an agent has a different k3s version. The operator probably wants that version, and a wrong
-    // choice may be permanent because k3s cannot be downgraded.
+    // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
+    // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
     for (const { name, versionReport } of others)
       if (versionReport?.has != null && versionReport.has !== version)
         throw onlyAgentHas(name, versionReport.has)
@@ -277,7 +277,10 @@ export class K3sSupply {
   }
 }
 
-/** Whether a download may fix the problem. A broken binary or a wrong `distribution.bin` is left to the operator. */
+/**
+ * Whether muster may download k3s to fix this problem: k3s has the wrong version, or k3s is missing and the operator
+ * has not configured a path for it (`bin`). A binary that fails to run is left for the operator to fix.
+ */
 export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
   code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
 

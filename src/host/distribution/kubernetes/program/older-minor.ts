@@ -19,8 +19,8 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // Skip this downgrade check if the settings are unchanged. An older binary then comes from an OS rollback, which is
-  // checked separately.
+  // Only check for a downgrade that is caused by new settings that specify no version. If the settings are unchanged,
+  // an older binary must come from booting an older OS image, which FallbackGuard handles.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
@@ -33,14 +33,16 @@ export function unlessOlderMinor(
 }
 
 /**
- * Prevents a downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The machine
- * runs its previous version if it can obtain it, and otherwise does not start Kubernetes.
+ * Prevents a Kubernetes downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The
+ * machine runs the newer version if it can obtain it, and otherwise does not start Kubernetes.
  *
- * The rejected version is recorded in a file. Otherwise, if a later OS upgrade failed and returned to the same old
- * image, that boot would look like an ordinary rollback and the older version would be allowed.
+ * The rollback of a failed OS upgrade may normally downgrade Kubernetes. A version that was rejected once is recorded
+ * in a file, so that it stays rejected even if such a rollback later returns to the same image.
  */
 export class FallbackGuard {
-  /** Whether an older binary was rejected, so that the previously running version must be fetched. */
+  /**
+   * Whether the OS image's k3s or k0s was rejected as a downgrade. muster must then fetch the version that ran last.
+   */
   hasRefused = false
   readonly #kind: KubernetesKind
   readonly #state: string

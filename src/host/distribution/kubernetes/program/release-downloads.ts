@@ -10,8 +10,8 @@ import { ownArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
 /**
- * The idle timeout after which a download that no caller polls is cancelled. The timeout is generous, because requests
- * to unreachable servers can delay a caller.
+ * A k3s download is cancelled if no caller has asked for it for this long. The timeout is long, because between two
+ * polls a caller may be waiting for unreachable servers.
  */
 const LEASE_MS = 60_000
 /** The delay before retrying a failed download of a k3s release's checksum file. */
@@ -104,7 +104,8 @@ export class ReleaseDownloads {
       signal,
       progress: ({ problem }) => {
         download.failure = problem
-        // Cancel a failing download for another architecture, so that it does not occupy one of the two download slots.
+        // If a download on behalf of a machine with another architecture fails, cancel it instead of retrying. Only two
+        // downloads run at a time, so the retries could hold up files that this machine needs.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })

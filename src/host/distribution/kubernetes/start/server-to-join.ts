@@ -40,7 +40,10 @@ export class ServerToJoin {
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
-  /** Forces a new probe after k3s or k0s has exited, because a failed server may be the cause. */
+  /**
+   * Forgets which servers were reachable, so that they are probed again. It is called when k3s or k0s exits, because
+   * the server through which this node connects may have gone down.
+   */
   askAgain(): void {
     this.#asked = null
   }

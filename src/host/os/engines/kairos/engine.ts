@@ -243,7 +243,7 @@ export class KairosEngine implements SlotEngine {
     const running = displacedIn(record, bootId)
     const displaced = running === null ? null : { bootId, uuid: running.uuid }
     await this.#disk.writable(async () => {
-      // After this write, GRUB boots the previous image regardless of the boot counters.
+      // Make the previous image GRUB's default first, so that the rollback takes effect even if the later writes fail.
       await this.#bootNext(assessment.ENTRY_PASSIVE)
       await this.#setEnv(this.#layout.assessment, assessment.settled())
       await this.#write({
@@ -506,7 +506,10 @@ function trialOf({
   return running === armed.uuid && booted.slot === 'active' ? of(true) : null
 }
 
-/** Returns the upgrade attempt that can be rolled back, as long as the passive slot holds the previous image. */
+/**
+ * Returns the attempt number of the upgrade that installed the running image, if that upgrade can be rolled back.
+ * Returns null otherwise, for example if the passive slot no longer holds the previous image.
+ */
 function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): number | null {
   const { ended, armed } = record
   if (ended === null || armed !== null || booted.slot !== 'active' || running !== uuidOfDigest(ended.digest))

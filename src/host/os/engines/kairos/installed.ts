@@ -68,7 +68,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
   const queue = new SerialQueue()
   let isWriting = false
   const forget: (() => void)[] = []
-  /** Runs operations one at a time, because each operation unmounts the disk when it finishes. */
+  /** Runs an action with the disk mounted. Actions are queued, or one could unmount the disk while another uses it. */
   const during: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
   const cached = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()
