@@ -64,8 +64,8 @@ export interface NodeConfig extends HostSettings {
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
   /**
-   * Configuration errors that are fatal only for a machine that is not a cluster member yet. They are returned here if
-   * `mayBeMember` is set, and thrown otherwise.
+   * Configuration errors that stop a new machine from starting, but not an existing cluster member. `readConfig`
+   * returns them in this field if its `mayBeMember` option is set, and throws them otherwise.
    */
   readonly newcomerErrors: readonly ConfigIssue[]
   /** The local manifests that this machine serves to the other machines. */
@@ -94,7 +94,7 @@ export interface ConfigInputs {
    * Set if the configuration is meant for other machines. Files that it refers to may then be missing on this machine.
    */
   readonly isForOthers?: boolean
-  /** When building a disk image: the manifests read from the image's root file system so far, by absolute path. */
+  /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
@@ -190,8 +190,8 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       withPasteHint(error, texts),
     ),
     manifests: localManifests,
-    // If a manifest is missing or invalid, treat the manifest list as unset. Otherwise the incomplete list would be
-    // reported as different from the cluster's list.
+    // List the settings that the files leave unset. The manifest list also counts as unset if a manifest failed to
+    // load. Otherwise muster would compare the incomplete list with the cluster's list, and report a false difference.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),

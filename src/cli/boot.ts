@@ -69,8 +69,8 @@ async function up({ print }: Context): Promise<void> {
   const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
   const standIn = readStandIn('/')
   if (standIn !== null) print(standIn.message)
-  // The recovery system may reboot to retry the normal OS image. It does so only if the attempt was saved to disk,
-  // because the machine would otherwise reboot forever.
+  // `cameUp()` returns true if the recovery system should reboot to try the normal OS image again. If `cameUp()` fails,
+  // do not reboot: the retry may not have been recorded on disk, so the machine could reboot forever.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))

@@ -127,8 +127,8 @@ async function upgrade(
 }
 
 /**
- * Returns the running Kubernetes version. Returns null during a Kubernetes rollout, or if the running version is not
- * the configured version.
+ * Returns the Kubernetes version that the whole cluster runs. Returns null if machines may run different versions:
+ * during a Kubernetes rollout, or if the reported version differs from the configured version.
  */
 function versionEverywhere(
   { k3s }: ClusterSettings,

@@ -78,7 +78,8 @@ async function resetNode(options: Options, context: Context): Promise<string> {
   if (state !== undefined) return resetOffline(pathsOf(resolve(state), options, context), options, context)
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {
-    // With --socket, never fall back to the configured state directory, which may belong to another daemon.
+    // If no daemon is running, return null so that the state directory from the configuration is reset directly. With
+    // --socket, fail instead, because that directory may belong to a different daemon than the user named.
     if (error instanceof NoDaemonError && socket === undefined) return null
     throw error
   })
@@ -133,8 +134,8 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // Warn about leaving the cluster only on an agent. A server that is reset remains a member until the cluster removes
-  // it.
+  // Show the warnings about losing this member, for example for encrypted disks. Only an agent counts as leaving here,
+  // because a server that is reset stays in the member list until the cluster removes it.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
     context.printNote(line)
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could

@@ -35,13 +35,14 @@ interface Options extends CommandOptions {
 }
 
 /**
- * The retry interval for acquiring the disruption lock. A node that stops retrying loses its place in the lock queue.
+ * How often `muster run` repeats its request for the disruption lock. The repeated requests also keep this node in the
+ * queue of nodes that are waiting for the lock.
  */
 const RETRY_MS = 1_000
 const POLL_MS = 250
 /**
- * How long to wait for a granted lock to appear in this node's copy of the plan. After that, the lock is requested
- * again.
+ * After the leader grants the disruption lock, how long to wait for this node's copy of the plan to show the grant. On
+ * timeout, the node requests the lock again.
  */
 const OWN_LOCK_VISIBLE_MS = 15_000
 /** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
@@ -274,7 +275,8 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
 }
 
 /**
- * Waits until the plan shows that this node holds the disruption lock. Returns the lock's number, or null on timeout.
+ * Waits until the plan shows that this node holds the disruption lock. Returns the number that identifies this
+ * acquisition of the lock, or null on timeout.
  */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,

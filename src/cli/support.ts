@@ -78,8 +78,8 @@ async function support(
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
-    // The remote API uses one connection per request, so after a connection error the other machines
-    // can still be queried.
+    // For a remote cluster, a connection error affects only one machine's diagnostics, because each request opens a new
+    // connection. Locally, the same error means that the daemon is gone, so the whole command fails.
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
     const ask = async (node: StatusNode): Promise<void> => {

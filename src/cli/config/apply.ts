@@ -173,7 +173,8 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  // Reshape `operators` and `k3s.failoverAfterMs`, so that the JSON output stays compatible with earlier releases.
+  // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
+  // in `operators`, and `failoverAfterMs` is nested under `k3s`.
   const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
     ...others,
     operators: writtenKeys({ ...others, readers }),

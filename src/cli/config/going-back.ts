@@ -11,7 +11,8 @@ import { CliError } from '../framework/errors.ts'
 
 export interface VersionChange {
   /**
-   * The k3s or k0s version on the queried machine. Null if it is unknown, or if the new settings keep the same binary.
+   * The k3s or k0s version that runs on the machine that the CLI is connected to. Null if the version is unknown, or if
+   * the settings change does not replace the k3s or k0s binary.
    */
   readonly running: string | null
   /** Warnings for the confirmation prompt. */

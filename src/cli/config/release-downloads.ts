@@ -83,7 +83,10 @@ class ReleaseFiles {
     return { url: next, checksum: await this.#checksum(next, arch) }
   }
 
-  /** Updates the image archives whose URL contains the version. Returns null if there are none. */
+  /**
+   * Returns the list of container image archives, with URLs and checksums updated for the new Kubernetes version.
+   * Returns null if no archive's URL contains the old version.
+   */
   async images(before: KubernetesSettings['images']): Promise<object[] | null> {
     const ofRelease = before.filter(({ url }) => url !== null && this.#follow(url) !== url)
     if (ofRelease.length === 0) return null

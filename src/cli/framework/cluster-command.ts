@@ -100,8 +100,8 @@ export async function sendCommand(
       '`muster status` shows what the node is waiting for',
     )
   const meant = withIds(command, nodes)
-  // To limit replay attacks, the signature is valid only for the next few plan versions, and only until the next
-  // disaster recovery (which changes `era`).
+  // Sign the command together with the plan version (`planIndex`) and the cluster generation (`era`). This limits
+  // replay attacks: the signature expires after a few plan changes, or after a disaster recovery.
   return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
 }
 
@@ -209,8 +209,8 @@ export function machinesNamed(word: string, nodes: readonly StatusNode[]): Statu
 }
 
 /**
- * Replaces abbreviations, such as `…WiP1yS` or `pi` for `pi-x7kq`, with node IDs. The server cannot do this for a
- * signed command without invalidating the signature.
+ * Replaces abbreviated machine names and IDs in a command with full node IDs. This must happen before the command is
+ * signed, because any later change would invalidate the signature.
  */
 function withIds(command: Command, nodes: readonly StatusNode[]): Command {
   return withMachines(command, (word) => {

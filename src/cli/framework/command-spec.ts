@@ -63,7 +63,8 @@ export async function departureEffects(
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
-  // An unreachable daemon or an unknown name is reported later, when the command is sent.
+  // This status is needed only for warnings, so continue without it if the daemon does not answer. The user sees the
+  // connection error later, when the command is sent.
   const status = await client.status().catch(nullIfUnanswered)
   const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
   const [machine, ...others] = machinesNamed(word, members)

@@ -37,7 +37,8 @@ export async function previewDeparture(
 ): Promise<string[]> {
   const volumes = await readClusterVolumes(client, status)
   if (kind !== 'revoke') {
-    // Daemons up to 0.3.0 do not check whether the machine has a volume's last replica, so the CLI checks for them.
+    // A fallback for daemons up to 0.3.0, which lack this check: refuse to let a machine leave if it has the last
+    // replica of a volume.
     const checkHere = (): CommandAnswer | null => {
       const alive = status.nodes.flatMap((node) => (node.alive && node.role !== 'pending' ? node.name : []))
       const veto = volumes

@@ -30,8 +30,10 @@ export async function sendWhenPossible(
 
 /**
  * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
- * name. The exception is `promote` with the name of a current server: that request is meant for the machine that
- * replaces the server, so the name is kept.
+ * name.
+ *
+ * `promote NAME` keeps the name if NAME is already a server. A server needs no promotion, so the user must mean a new
+ * machine that is about to take over that name.
  */
 const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
   withMachines(command, (word) => {

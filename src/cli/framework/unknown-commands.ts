@@ -51,7 +51,8 @@ export function misplacedOption(
       `move the option: \`${line}\``,
     )
   }
-  // Without `--`, the -c in `muster run --all sh -c true` is parsed as an option of muster.
+  // Suggest `--` if the command's usage has that separator and the user omitted it. For example,
+  // `muster run --all sh -c true` fails because -c is parsed as an option of muster.
   const usage = command.usage()
   if (argv.includes('--') || !usage.includes(' -- ')) return null
   const message = error.message.replace(/^error: /, '')

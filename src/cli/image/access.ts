@@ -42,8 +42,8 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     known === undefined
       ? join(dirname(resolve(person.contexts)), `${network}.pem`)
       : expandHome(known, person.behindSudo?.home)
-  // If contexts.yaml already names a key file for this cluster, do not generate a key. The cluster would reject a new
-  // key.
+  // Generate an operator key only if the user has never had one for this cluster. If contexts.yaml names a key file
+  // that is missing, a new key would not help, because the existing machines authorize only the old key.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])

@@ -132,7 +132,8 @@ export class FirstContext {
   }
 
   /**
-   * Finds an operator key that the image authorizes, among the keys in contexts.yaml and the *.pem files next to it.
+   * Returns the path of a private key of the user that the disk image authorizes, or null. Searches the key files that
+   * contexts.yaml names, and the *.pem files in the directory of contexts.yaml.
    */
   #key(): string | null {
     const { contexts, behindSudo } = this.#person

@@ -41,7 +41,10 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   ].join('\n')
 }
 
-/** Lists the machines that skipped rollout health checks, and explains how to accept a change that fails a check. */
+/**
+ * Returns the notes on health checks for `muster rollout status`. They list the machines on which checks were skipped.
+ * If a failed check has stopped the rollout, they also tell the user how to proceed anyway.
+ */
 function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): string[] {
   const groups = Map.groupBy(nodes, ({ serving }) => serving?.skipped)
   const notes = [...groups].flatMap(([skipped, machines]) =>

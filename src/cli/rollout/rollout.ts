@@ -161,8 +161,7 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
-    // Stop watching as soon as the rollout halts. The failed machine keeps its lock, so waiting for a release would
-    // hang.
+    // A halted rollout waits for an operator and makes no progress on its own, so stop watching immediately.
     case 'halted':
     case 'done':
     case undefined:

@@ -194,12 +194,12 @@ interface FileToSend {
 
 export interface PlannedUpgrade {
   readonly order: readonly UpgradeStep[]
-  /** The release to install. Its image list is empty if the daemon still has to create the images. */
+  /** The OS release to install. `images` is empty if the OS image must first be uploaded, or prepared by the daemon. */
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
   /**
-   * A source that the daemon must resolve, such as `docker://NAME:TAG`. It is null for download URLs and uploaded
-   * files.
+   * An OS image reference that the daemon must resolve, such as `docker://NAME:TAG`. Null if the user gave download
+   * URLs or local files instead.
    */
   readonly source: string | null
   readonly signature: string | null
@@ -289,7 +289,10 @@ export async function dryRun(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
 }
 
-/** Whether the daemon must convert or resolve this source before the rollout can start. */
+/**
+ * Whether an OS image argument, such as `docker://NAME:TAG`, must be resolved by the daemon before a rollout can use
+ * it.
+ */
 const needsDaemon = (word: string): boolean =>
   /^(?:docker|oci|ocifile|ocidir|dir|ref|bundle):/.test(word) ||
   (word.startsWith('file:') && !word.includes('@sha256:'))

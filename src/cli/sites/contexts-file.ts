@@ -60,8 +60,9 @@ const siteSchema = z.strictObject({
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
-   * The virtual IP address that the cluster's servers share. In contexts.yaml it is an item of `addresses` marked with
-   * a YAML comment, because earlier releases would reject a new key.
+   * The virtual IP address that the cluster's servers share. contexts.yaml stores it in the `addresses` list, marked
+   * with a YAML comment. A separate key is not possible, because earlier muster releases reject files with unknown
+   * keys.
    */
   readonly shared: string | null
 }
@@ -71,7 +72,10 @@ const fileSchema = z.strictObject({
   contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
 
-/** The expected format of each key, for error messages. `entry` describes a context, and `file` the whole file. */
+/**
+ * The expected format of each key in contexts.yaml, for error messages. `entry` and `file` are not real keys: they
+ * describe one cluster's entry and the file as a whole.
+ */
 const FORMS: Readonly<Record<string, string>> = {
   current: 'the name of a cluster',
   contexts:
@@ -234,7 +238,10 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
   )
 }
 
-/** Records the YAML aliases before an edit. The returned function inlines each alias whose anchor the edit removed. */
+/**
+ * Call this before editing a YAML document, and call the returned function afterwards. If the edit removed an anchor
+ * (`&name`), that function replaces each dangling alias (`*name`) with its former value.
+ */
 function trackAliases(document: Document): () => void {
   const meant = new Map<Alias, unknown>()
   visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })

@@ -94,10 +94,9 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
       const [name, site] = next
       const signal = AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
       try {
-        // Pass null as the path below, so that each client does not write contexts.yaml. The file is saved once, at the
-        // end.
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
+        // The null path stops this client from writing contexts.yaml. The file is saved once, after all queries.
         const remote = remoteClusterOf(name, site, null, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
         learnt.set(name, remote.learnt())

@@ -58,10 +58,11 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   }
   const suspend = (): void => {
     restore()
-    // Signal the whole process group as a terminal would, because sudo or npm may be the parent process.
+    // Suspend the whole process group, as Ctrl-Z normally does. Otherwise a parent process such as sudo or npm could
+    // keep running, and the user would not get the shell prompt back.
     process.kill(0, 'SIGTSTP')
-    // Resume after a delay in case SIGTSTP is ignored, which happens without job control, as in `ssh
-    // -t HOST muster top`.
+    // Return to full-screen mode even if the process was never suspended. SIGTSTP has no effect without job control, as
+    // in `ssh -t HOST muster top`.
     setTimeout(resume, STOPPED_MS)
   }
   const resume = (): void => {
@@ -85,7 +86,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   stdin.resume()
   return {
     draw(lines) {
-      // A frame that arrives after closing must not overwrite the shell's screen.
+      // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
       if (isOpen) stdout.write(isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
     },
     close() {

@@ -92,7 +92,8 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  // Compare only the token's network here. The caller reports its own error if the token is pinned to another cluster.
+  // Check that the token belongs to the daemon's network. Ignore the cluster ID that the token may be pinned to
+  // (`pin`), because the caller checks that ID and reports a more specific error.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
     throw new CliError(

@@ -50,8 +50,8 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     rules,
     ...others
   } = k3s
-  // The `satisfies` check fails to compile if a new k3s setting is not printed. `external` is omitted on purpose,
-  // because an external datastore is configured on each server.
+  // Make the compilation fail if someone adds a k3s setting that this function does not handle: `unprinted` must be
+  // empty. `external` is left out on purpose, because an external datastore is configured on each server.
   const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {

@@ -34,8 +34,8 @@ export interface KubernetesInputs {
   readonly bootstrapErrors: ConfigIssue[]
   readonly warnings: HostProblem[]
   /**
-   * Warnings for the user who checks or applies the file. The daemon does not report these warnings, because they would
-   * stay in its status permanently.
+   * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
+   * them, so that they do not appear in `muster status` permanently.
    */
   readonly advice: HostProblem[]
   /** Collects the manifests that are inline in the configuration or in local files. */
@@ -244,7 +244,8 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
     const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), errors)
-    // Replace the characters that other members reject in file names, such as the + in the names of k0s archives.
+    // Cluster members accept only letters, digits, `.`, `_` and `-` in an archive's file name. Replace all other
+    // characters, such as the `+` in the names of k0s archives.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
     return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
   })
@@ -274,7 +275,8 @@ function readKubevip(
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
-  // A Kairos `kubevip:` block alone does not deploy kube-vip, because muster manages that virtual IP itself.
+  // Deploy kube-vip only if `muster.distribution.kubevip` is set. If there is only a Kairos `kubevip:` block, muster
+  // assigns the virtual IP from that block itself, without kube-vip.
   if (given === undefined) return null
   const fromKairos = kairos.draft.k3s.kubevip
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)

@@ -69,8 +69,8 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     const sha256 = sha256Hex(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
-    // Accept either checksum: `sha256sum` hashes the raw file, whereas `muster config print --plan` shows the hash of
-    // the decoded text.
+    // The configured checksum may match either the raw file, as `sha256sum` prints it, or the text after conversion to
+    // UTF-8 with Unix line endings, as `muster config print --plan` prints it.
     if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
       const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
       const hint =
@@ -91,7 +91,10 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
   return all.length === 0 ? {} : { manifests: all }
 }
 
-/** Sanitises a manifest's name, because k3s names a Kubernetes object after the file name up to its first dot. */
+/**
+ * Reduces a manifest's name to lower-case letters, digits and dashes. k3s uses the file name up to the first dot as the
+ * name of a Kubernetes object, so the name must be valid in Kubernetes and have no dots.
+ */
 export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')

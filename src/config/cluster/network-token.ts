@@ -158,7 +158,8 @@ export function readToken(
       kairos?.place('p2p.network_id'),
     )
   }
-  // Two network names can normalise to the same DNS label. Mix the original name into the secret to keep them apart.
+  // Different Kairos network IDs, such as `Shop_1` and `shop-1`, can normalise to the same network name. Include the
+  // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const more = networkId === null || network === networkId ? [] : [networkId]
   const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
   const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]

@@ -53,7 +53,8 @@ export function readSharedAddress(
   const { eip, enabled } = kairos.draft.k3s.kubevip
   const fromKairos = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
   const address = values.address ?? fromKairos
-  // A recovery drill uses a copy of the live cluster's configuration, and must not take that cluster's address.
+  // Do not use a virtual IP in a recovery drill (a test restore on other machines). The drill has a copy of the
+  // production cluster's configuration, so both clusters would claim the same IP address.
   if (address === null || values.backups?.drill) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'

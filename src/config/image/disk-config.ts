@@ -45,7 +45,8 @@ export function readDiskConfig(
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   const named = filesIn(document?.block('muster', errors), ['muster'])
-  // Referenced files are checked later, after the operating system has been unpacked.
+  // Parses the configuration without requiring the files that it refers to. Those files may be inside the OS image, so
+  // they are checked later, when the image has been unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())

@@ -4,9 +4,11 @@ import { isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
 
 /**
- * Returns the path under /oem where a manifest is stored. The extension is not .yaml, because Kairos and muster read
- * .yaml files there as configuration. The cloud-config must use the absolute form of this path, because Kairos copies
- * the cloud-config to another directory before muster reads it.
+ * Returns a manifest's path relative to /oem. The extension is not .yaml, because Kairos and muster would read a .yaml
+ * file in /oem as configuration.
+ *
+ * Prefix the result with /oem/ when writing it into a cloud-config. Kairos copies the cloud-config to another
+ * directory, where a relative path would not resolve.
  */
 const inOem = (name: string): string => `manifests/${name}.manifest`
 

@@ -301,8 +301,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // If `muster.distribution.kind` is set, the Kairos `enabled` keys are ignored. The exception is
-    // `k3s-agent.enabled`, because that key also determines whether `k3s-agent.args` is used.
+    // Keys such as `k3s.enabled` select the distribution, so `muster.distribution.kind` overrides them.
+    // `k3s-agent.enabled` is never overridden, because it has a second purpose: it turns on `k3s-agent.args`.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

@@ -1,6 +1,6 @@
 /**
- * Reads `muster.backups:`. The backup schedule is a per-machine setting instead of a cluster-wide setting, so that it
- * also works in clusters that run several muster releases.
+ * Reads `muster.backups:`. Each machine takes these settings from its own configuration instead of the plan, so that
+ * they also work while other members run older muster releases.
  */
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'

@@ -176,7 +176,8 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
       listen: remote?.listen ?? DEFAULTS.remote.listen,
     },
-    // The URL of an etcd release archive is optional, because muster can also find the archive by its checksum.
+    // The etcd release archives. An entry may have a checksum but no URL, because muster can look archives up by
+    // checksum.
     etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
     k3s: {
       bin: distribution?.bin ?? null,
@@ -202,7 +203,9 @@ export function proxiesIn(env: HostInputs['env']): Record<string, string> {
   return Object.fromEntries(names.flatMap((name) => ((value) => (value ? [[name, value]] : []))(env[name])))
 }
 
-/** Treats an empty environment variable as unset, because service managers pass empty variables. */
+/**
+ * Treats an empty environment variable as unset, because service scripts often export unconfigured options as `NAME=`.
+ */
 export function nonEmpty(variable: string | undefined): string | undefined {
   return variable === '' ? undefined : variable
 }

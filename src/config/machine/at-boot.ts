@@ -15,7 +15,10 @@ import { type MachineConfig, type MachinePart, readMachineFile } from './machine
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
 
-/** The path of a backup of the login and network settings. The boot script also stores it on the recovery partition. */
+/**
+ * The path of a copy of the login and network settings, which is used if the cloud-config becomes invalid. The boot
+ * script also saves this copy on the recovery partition.
+ */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
   'users',
@@ -58,7 +61,8 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
-  // The recovery system skips `write_files` and commands, because those settings may be what broke the machine.
+  // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
+  // are skipped, because they may be the reason why the normal system failed to boot.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (isRecovery) return errors
   rename(machine, config)
@@ -67,8 +71,9 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
 }
 
 /**
- * Reads `disk_encryption` from the cloud-config in /oem. New settings from an OS upgrade are ignored until the upgrade
- * has succeeded. Otherwise the disk could be bound to new Tang servers, and fail to unlock after a rollback.
+ * Reads `disk_encryption` from the cloud-config in /oem, and ignores any new value from an OS upgrade that is still in
+ * progress. Otherwise the upgrade could switch the disk to new Tang unlock servers, and the disk might not unlock if
+ * the upgrade is rolled back.
  */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??

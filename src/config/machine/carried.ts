@@ -1,9 +1,9 @@
 /**
- * Handles the machine settings that `muster upgrade --with-config` appends to an OS image, after the end of its file
- * system. The image's checksum and signature cover these settings, and they roll back together with the slot.
+ * Handles the cloud-config settings that `muster upgrade --with-config` appends to an OS image, after the end of its
+ * file system. The image's checksum and signature cover these settings, and they roll back together with the slot.
  *
- * An unconfirmed upgrade applies the settings without changing /oem. After confirmation they are written to the
- * machine's cloud-config, where users can edit them and later images find them.
+ * While the upgrade is in progress, the machine applies the settings directly from the image. Once the upgrade has
+ * succeeded, they are saved to the cloud-config in /oem, where users can edit them and later OS images read them.
  */
 import { existsSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -116,8 +116,8 @@ const writeRecord = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
 
 /**
- * Returns the name and text of a copy of /oem/carried.json for the unencrypted partition. The copy omits the previous
- * cloud-config settings, which may contain secrets.
+ * Returns the file name and a redacted copy of /oem/carried.json, the state file of `muster upgrade --with-config`. The
+ * copy goes to an unencrypted partition, so it omits the saved cloud-config settings, which may contain secrets.
  */
 export function clearRecord(root: string): readonly [string, string] {
   const record = recordSchema.parse(jsonOrNull(readPart(join(root, RECORD), 0).toString()))
@@ -166,8 +166,8 @@ export function undoCarried(root: string): void {
 }
 
 /**
- * Splits the cloud-config into machine settings and the rest. Throws if the file is unreadable, because rewriting it
- * would then lose the network token.
+ * Splits the cloud-config into its OS settings (`machine`), which an upgrade may replace, and all other keys (`rest`).
+ * Throws if the file cannot be parsed. Otherwise the caller would rewrite the file without the network token.
  */
 function partsOf(root: string): { machine: string; rest: string } {
   const errors: ConfigIssue[] = []

@@ -85,8 +85,8 @@ export async function judge(
   const unknown = unread
     .filter((key) => !answer.keys.includes(key))
     .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
-  // Report cloud-init's errors only as warnings if `bootcmd` creates accounts, because validation does not run
-  // `bootcmd` and those accounts would appear to be missing.
+  // Validation does not run `bootcmd`. If `bootcmd` creates accounts, cloud-init may therefore wrongly report those
+  // accounts as missing, so its errors are downgraded to warnings.
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
   const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
   const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]

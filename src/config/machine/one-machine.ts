@@ -38,7 +38,8 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
     entries,
     interfaces.map(({ address }) => address),
   )
-  // netplan can match a Wi-Fi interface only by name, not by MAC address.
+  // Looks up the name of a Wi-Fi interface that the user identified by MAC address, because netplan can match Wi-Fi
+  // interfaces only by name.
   const interfaceName = ({ section, mac }: NetworkEntry): string | undefined =>
     section === 'wifis' ? interfaces.find(({ address }) => address === mac)?.name : undefined
   const names = new Map(
@@ -91,7 +92,8 @@ export function cloudInitOf(
   systemGroups: readonly string[] = [],
 ): object {
   const { hostname, network, disk_encryption, users = [], ...rest } = config
-  // /etc/passwd is reset at each boot but /home persists, so each account must get the UID of its home directory.
+  // Accounts are recreated at each boot, but /home persists. Give each account the UID that owns its home directory,
+  // and give new accounts a UID that is not taken. Otherwise users could lose access to their files.
   const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
   const idOf = ({ name, uid, system }: Account): number | undefined => {
     if (uid !== undefined || system === true || ids.system.has(name)) return uid
@@ -102,8 +104,8 @@ export function cloudInitOf(
     taken.add(free)
     return free
   }
-  // useradd fails if a group has the account's name. Such an account gets the primary group `users`, because joining
-  // the existing group, such as `admin`, could grant it privileges.
+  // useradd creates a group named after each new account, and fails if that group already exists. In that case, use
+  // `users` as the primary group. Reusing the existing group, such as `admin`, could grant unintended privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())

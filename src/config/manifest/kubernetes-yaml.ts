@@ -25,7 +25,8 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
     const read = readDocument(part, line)
-    // k3s parses a document that starts with `{` as JSON. The first document is exempt if the file starts with `---`.
+    // k3s parses a manifest document as JSON instead of YAML if it starts with `{`. For the first document, k3s looks
+    // at the start of the file, so a leading `---` makes it YAML.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
       ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
@@ -66,7 +67,7 @@ function parse(text: string) {
     uniqueKeys: false,
     merge: true,
     logLevel: 'error',
-    // Strict mode requires a space before a comment, but Kubernetes does not.
+    // Accept a `#` comment with no space before it, as Kubernetes does. The parser's strict mode would reject it.
     strict: false,
   })
   return { document, lines, error: document.errors[0] }
@@ -112,7 +113,10 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
   return { errors, warnings }
 }
 
-/** An indentation, in columns, that is assumed to be deeper than that of any real manifest. */
+/**
+ * The maximum number of spaces added when re-indenting a multi-line YAML value. Real manifests are not nested this
+ * deeply.
+ */
 const INDENT_MAX = 200
 
 /** Indents the continuation lines of bracketed and quoted values, without changing values or line numbers. */

@@ -49,7 +49,9 @@ export const DEFAULTS = {
     mdns: true,
     dht: true,
     peers: [],
-    /** Discovery contacts no external host unless the user configures one. */
+    /**
+     * There are no default rendezvous servers, so muster contacts no external host for discovery unless configured to.
+     */
     rendezvous: [],
     /** The protocol ID of the IPFS DHT. */
     rendezvousProtocol: '/ipfs/kad/1.0.0',
@@ -71,7 +73,7 @@ export const DEFAULTS = {
    * server. The wait is long because a lookup in a public DHT takes about a minute.
    */
   settleAfarMs: 3 * 60_000,
-  /** `::` is skipped on machines without IPv6. */
+  /** By default, listen on all IPv4 and IPv6 addresses. Machines without IPv6 ignore `::`. */
   listen: ['0.0.0.0', '::'],
   state: '/var/lib/muster',
   /** The state directory on Kairos, where only /usr/local survives an OS upgrade. */

@@ -33,7 +33,8 @@ export interface ConfigFile {
   readonly file: string
   readonly text: string
   /**
-   * True if the file is in a directory that other programs use too. Such a file is ignored unless it has muster's keys.
+   * True if muster found the file by scanning a directory that other programs use too. Such a file may belong to
+   * another program, so it is ignored unless it contains keys that muster reads.
    */
   readonly isFound: boolean
   readonly isPublic: boolean
@@ -94,8 +95,8 @@ export function isKairos(root: string): boolean {
 const ABSENT = 'does not exist'
 
 /**
- * Whether the error reports a missing file that can be ignored when checking a configuration for other machines.
- * Missing token and checksum files cannot be ignored, because parsing the configuration requires them.
+ * Whether the error only says that a file named in the configuration does not exist. That is acceptable if the
+ * configuration is meant for other machines. Returns false for token and checksum files, which are always required.
  */
 export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)

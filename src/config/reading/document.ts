@@ -86,7 +86,8 @@ export class ConfigDocument {
         uniqueKeys: false,
         // Enable merge keys (`<<: *name`), because Kairos supports them.
         merge: true,
-        // With the log level `silent`, the parser would not report a file that has several YAML documents.
+        // Use `error` instead of `silent`, which would also suppress the parser's error for a file with several YAML
+        // documents.
         logLevel: 'error',
       })
     } catch {
@@ -194,8 +195,8 @@ export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /**
- * Whether the extra YAML documents in a multi-document file can be ignored. Empty documents can always be ignored. In a
- * cloud-config, so can documents without any key that muster reads.
+ * Whether the YAML documents that follow a file's first document can be ignored safely. They can if they are empty, or
+ * if `ours` (the keys that muster reads) is given and they contain none of those keys.
  */
 const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||

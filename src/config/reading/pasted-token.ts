@@ -24,7 +24,10 @@ export function bareToken(text: string): string {
   return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : found
 }
 
-/** Extracts the token without decoding quoted-printable text, as release 3613af61 did. */
+/**
+ * Extracts a network token from pasted text, without undoing the quoted-printable encoding of email. Release 3613af61
+ * read tokens this way, so existing clusters may use the result as their token.
+ */
 export function tokenAsWritten(text: string): string {
   if (text.length > TEXT_MAX) return text
   const own = [

@@ -59,7 +59,8 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   const modules = new Map<string, string>()
   for (const platform of platforms) {
     const folder = join(GRUB_MODULES, platform)
-    // Prefer the build host's modules, because they match the version of its grub-mkimage.
+    // Extract GRUB modules from the OS image only if the build host has none for this platform. The host's modules are
+    // preferred, because they have the same version as the host's grub-mkimage.
     if (existsSync(join(folder, 'normal.mod')) || (await findInode(system, `${folder}/normal.mod`)) === null)
       continue
     await debugfs(system, `rdump "${folder}" "${copies}"`)

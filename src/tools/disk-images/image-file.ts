@@ -29,7 +29,10 @@ export interface ImageFile {
   read(): AsyncIterable<Uint8Array>
 }
 
-/** A marker file on COS_OEM, which shows that the disk's OS supports `muster upgrade --with-config`. */
+/**
+ * The name of a marker file on a disk image's OEM partition. It exists if the OS supports
+ * `muster upgrade --with-config`.
+ */
 export const CARRIES_MARK = '.carries-config'
 export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)

@@ -50,7 +50,10 @@ export interface MakeDiskOptions {
   /** Additional files to store with the cloud-config, by path relative to /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
   readonly wanted: SystemRequirements
-  /** Throws if a required file in the OS image has content that the machines would reject. */
+  /**
+   * Validates the files in the OS image that the cloud-config refers to, such as manifests. Throws if a file is
+   * invalid.
+   */
   checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
   /** The size of each OS slot, or null for 1.5 times the size of the OS image. */
   readonly slotBytes: number | null
@@ -92,8 +95,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const programs = await bootProgramsOf(image.path, work)
     if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
-    // The build needs space for three copies of the OS image: two slots and recovery. An image file that the user
-    // supplied needs space for a fourth copy.
+    // The build needs free space for three copies of the OS image. A `file:` source needs space for a fourth, because
+    // the user's file is copied into the work directory, whereas an image that muster generated is moved.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
@@ -175,7 +178,8 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
   const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
   const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
-  // Leave room for an upgrade: three OS images (previous, running, next) on the state partition, and two on recovery.
+  // Size the partitions for a future upgrade, during which the state partition holds three OS images (previous, running
+  // and new) and the recovery partition holds two (old and new).
   return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
@@ -197,7 +201,8 @@ async function fillPartitions(
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
-  // This script was added in the same release as --with-config, so its presence shows that the image supports it.
+  // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
+  // that was added in the same release as that option.
   if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null)
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
@@ -207,7 +212,10 @@ async function fillPartitions(
   }
 }
 
-/** Converts a SlotError to a DiskError, and removes the hint's mention of slots, which do not exist yet. */
+/**
+ * Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. Removes "the slots are unchanged"
+ * from the hint, because that phrase makes sense only during an upgrade.
+ */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })

@@ -41,7 +41,8 @@ export async function checkSystemRequirements(
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
-  // Skip the check for per-machine keys on Kairos, which regenerates them on each machine.
+  // Reject an image that contains keys that must be unique to each machine. Kairos images are exempt, because Kairos
+  // regenerates these keys on each machine.
   for (const [path, what] of isKairos ? [] : Object.entries(PER_MACHINE_KEYS)) {
     if (await has(path))
       throw unusableImage(
@@ -85,7 +86,8 @@ export async function checkSystemRequirements(
       `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory`,
     )
   }
-  // Only warn, because a shared initiator name affects only iSCSI users.
+  // An iSCSI initiator name in the image would be the same on all machines. This is only a warning, because it is
+  // harmless unless the machines use iSCSI.
   if (!isKairos && (await namesInitiator(image)))
     warnings.push(
       `all machines would share the iSCSI initiator name in ${INITIATOR}: remove that file when you build the image`,
@@ -107,7 +109,10 @@ export async function checkSystemRequirements(
 
 const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
 
-/** Whether the image has a fixed iSCSI initiator name. Debian's package may write only `GenerateName=yes`. */
+/**
+ * Whether the image has a fixed iSCSI initiator name. The existence of the name file is not enough, because on Debian
+ * the file may contain only `GenerateName=yes`.
+ */
 async function namesInitiator(image: string): Promise<boolean> {
   const found = await findInode(image, INITIATOR)
   return found !== null && /^InitiatorName=/m.test(Buffer.from(await headOf(image, found.path)).toString())

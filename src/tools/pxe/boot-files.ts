@@ -68,9 +68,9 @@ export async function writeBootPrograms(
 }
 
 /**
- * A string found only in GRUB builds that take the TFTP server from a proxyDHCP offer, such as Debian 13's. Other
- * builds, such as Debian 12's, ask the DHCP server for their files and hang, and a signed GRUB cannot embed the right
- * address.
+ * A string in the GRUB binary that shows proxyDHCP support, which Debian 13's GRUB has and Debian 12's lacks. Without
+ * that support, GRUB requests its files from the LAN's DHCP server instead of this host, and hangs. Only an unsigned
+ * GRUB can work around this, by having this host's address built in.
  */
 const FOLLOWS_PROXY = 'proxy offer'
 
@@ -105,7 +105,8 @@ export async function writeBootFiles(
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'set leave=',
     'source "$media/machines.cfg"',
-    // GRUB reports an event by fetching a file, which then appears in dnsmasq's log.
+    // Define a GRUB function that reports an event to this server. It requests a file named after the event over TFTP,
+    // and muster sees the request in dnsmasq's log.
     'function tell { source "$media/$1.cfg"; }',
     INSTALLER_GRUB,
   ]

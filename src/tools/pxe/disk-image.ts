@@ -18,7 +18,7 @@ export interface DiskImage {
   readonly size: number
   /** The GPT disk GUID as 32 hexadecimal digits in on-disk order. All copies of the image share it. */
   readonly id: string
-  /** The UUID of the COS_STATE file system, which upgrades preserve. */
+  /** The file system UUID of the state partition, which holds the OS slots. OS upgrades do not change this UUID. */
   readonly state: string
   /** The byte offset of each partition, by name. */
   readonly begins: ReadonlyMap<string, number>

@@ -103,8 +103,9 @@ export function dnsmasqArguments({
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,
-    // Leases are infinite, so that machines keep their addresses after this server stops. The lease file keeps a later
-    // run from reusing those addresses. dnsmasq's own ping check is not enough, as it sends only six pings in 30 s.
+    // Leases are infinite, so that machines keep their addresses after this server stops. When the server runs again,
+    // its lease file prevents it from handing out the same addresses. dnsmasq also pings an address before leasing it,
+    // but skips that check after six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [
@@ -114,7 +115,9 @@ export function dnsmasqArguments({
   ]
 }
 
-/** A locally administered MAC address that no hardware has. It is used to reserve an IP address. */
+/**
+ * A MAC address that no real hardware has. Assigning an IP address to it stops dnsmasq from leasing that IP address.
+ */
 const UNUSED_MAC = '02:00:00:00:00:00'
 
 /** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */

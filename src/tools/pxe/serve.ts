@@ -34,7 +34,7 @@ export interface ClusterOnDisk {
 export interface ConnectedMember extends ClusterPlace {
   /** The member's IP address on the LAN. */
   readonly ip: string
-  /** Whether the member's MAC address belongs to a machine that this run of the server installed. */
+  /** Whether the current `muster image serve` process installed this member, judging by the member's MAC address. */
   readonly isInstalledHere: boolean
 }
 

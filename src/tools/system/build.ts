@@ -52,7 +52,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
   const work = await workIn(options.temporary)
   try {
     const added = join(work, 'added')
-    // Download first, because downloads are quicker and more likely to fail than the rest of the build.
+    // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
     if (program) await placeProgram(program, join(added, 'usr/bin', kubernetes.cluster.distribution))
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)

@@ -16,7 +16,10 @@ export const PINNED_NODE = {
   },
 } as const
 
-/** Whether the running Node.js can be copied. An unpinned release may need libraries that the image lacks. */
+/**
+ * Whether the running Node.js binary can be copied into an OS image. It must have the image's architecture and the
+ * version in PINNED_NODE, because other builds may need shared libraries that the image lacks.
+ */
 export const hasNodeFor = (arch: DebianArchitecture): boolean =>
   CPU_ARCHITECTURES[arch].node === process.arch && process.versions.node === PINNED_NODE.version
 

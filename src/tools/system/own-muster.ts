@@ -7,7 +7,10 @@ import { DiskError } from '../disk-images/errors.ts'
 import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
-/** Files that are not copied, because the image has its own glibc, tools and Node.js binary. */
+/**
+ * The parts of a muster installation that are not copied into an OS image: the bundled glibc and tools in `carried`,
+ * which Debian provides, and Node.js, which is added separately.
+ */
 const EXCLUDED = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
 /**
