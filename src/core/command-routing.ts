@@ -92,8 +92,8 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
     return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
-  // A node that is blocked from the cluster still forwards commands that an operator signed. The exception is a machine
-  // running its recovery OS, which sends nothing but problem reports.
+  // A node that is excluded from the cluster (`blocked`) refuses commands, unless they are signed with an operator key.
+  // A machine that has booted its recovery OS refuses signed commands too, because it must not send them to peers.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
     return no(state.blocked.message, state.blocked.hint)
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
@@ -139,7 +139,7 @@ const shortened = (text: string): string =>
 
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // The CLI may already have listed the changed configuration keys in the reason.
+  // The history entry names the changed settings. Do not add them if the CLI has already put them in `why`.
   const isListed = why?.startsWith('changed: ') === true
   const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
@@ -372,7 +372,7 @@ const ROLE_COMMANDS: ReadonlySet<Command['verb']> = new Set([
   'promote',
 ])
 
-/** Servers are never renamed, so an agent must get its final name before it is promoted. */
+/** Refuses to promote an agent that is about to be renamed, because a node cannot be renamed once it is a server. */
 function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb !== 'promote') return null
   for (const { id, name } of plan.members) {

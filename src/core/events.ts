@@ -89,7 +89,7 @@ export type Event =
   | { readonly kind: 'address'; readonly facts: AddressFacts }
   /** The daemon is stopping, so another server should take over the shared address. */
   | { readonly kind: 'address.leave' }
-  /** The result of a `probe` effect. `silent` lists the nodes whose kubelet port timed out after PROBE_MS. */
+  /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
@@ -156,8 +156,8 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
   /**
-   * Saves the format level that each initial member supports. This runs before `persist`, so that a crash cannot leave
-   * a newly formed cluster on disk without these levels.
+   * Saves the format level that each initial member supports. The levels are written before the node's main state, so
+   * that a crash cannot leave a newly formed cluster on disk without them.
    */
   | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }

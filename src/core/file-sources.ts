@@ -55,7 +55,7 @@ export interface SourceView {
   readonly idleSince: Millis
   /** Whether this node would still rather wait for an idle peer than download from a peer that is already uploading. */
   readonly isPatient: boolean
-  /** When the origin may be tried again after a failure; null if there is no origin. */
+  /** The earliest time to download the file from its URL again after a failure. Null if the file has no URL. */
   readonly originAt: Millis | null
   /** The members that have reported their progress, except those that sent corrupt data. */
   readonly others: readonly FilePeer[]
@@ -100,7 +100,8 @@ export function chooseSource(view: SourceView): FileSource {
   if (best !== undefined) {
     if (best.followers > 0 && expectsIdleSource(view))
       return none('an idle machine will soon have more of the file')
-    // Only one machine per site downloads over the link between sites. The others download from that machine.
+    // If the file must come from another site, the machines at this site start one after another. The later ones can
+    // then download from the first, so the file crosses the link between the sites only once.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
     if (!mayStartNow(view, rivals)) return none('another machine at this site gets it first')
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
@@ -112,7 +113,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // Do not download from the file's URL if a peer with equal progress is already doing so.
+  // If a peer with the same progress is already downloading from the file's URL, wait and get the data from that peer.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
@@ -120,8 +121,8 @@ export function chooseSource(view: SourceView): FileSource {
 }
 
 /**
- * Whether an idle peer will soon have more of the file than this node, and so can serve as its source. Waiting for that
- * peer is faster than sharing a busy source, which halves the speed of every node downstream.
+ * Whether a peer that is not uploading to anyone will soon have more of the file than this node. Waiting to download
+ * from that peer is faster than sharing the bandwidth of a peer that is already uploading.
  */
 function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
@@ -147,7 +148,10 @@ function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceVi
   return equals.find(({ id }) => id === first)
 }
 
-/** Whether this node may start downloading. Competing nodes start in hash order, DOWNLOAD_STAGGER_MS apart. */
+/**
+ * Whether this node may start downloading. Nodes that want the same data (`rivals`) start in a fixed order,
+ * DOWNLOAD_STAGGER_MS apart, so that the later ones can download from the first.
+ */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true

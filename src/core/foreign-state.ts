@@ -28,7 +28,8 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
     // The recovery OS works on an in-memory copy of the node's state, so it must not vote, even with `allow_ephemeral`.
     state.blocked = { ...given.standIn, code: 'boot.recovery' }
   } else if (given.damaged !== null) {
-    // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2).
+    // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2 of
+    // docs/protocol.md).
     state.blocked = { code: 'state.damaged', ...given.damaged }
   } else if (given.ephemeral !== null && !state.settings.allowEphemeral) {
     state.blocked = {
@@ -84,7 +85,7 @@ export function adoptMachine(step: Step): void {
   resume(step)
 }
 
-/** Unblocks the node unless another reason applies, and rejoins consensus as after a restart. */
+/** Lets the node take part in the cluster again after a problem with its state is resolved, unless another remains. */
 function resume(step: Step): void {
   const { state } = step
   const oldCopy = isOldCopy(state) ? OLD_COPY : null

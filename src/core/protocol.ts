@@ -285,7 +285,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('survey.word'),
     era: digestSchema,
     plan: z.object({ term: termSchema, index: countSchema }),
-    /** An entry that the sender signed and does not know to be committed. */
+    /** The position of a log entry that the sender has signed, but has not seen committed. */
     signed: z.object({ term: termSchema, index: countSchema }).nullable(),
     nextAddress: countSchema,
     blocked: z.string().max(64).nullable(),
@@ -307,8 +307,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
     term: termSchema,
     planIndex: countSchema,
     /**
-     * The log index that all servers have reached, which tells them when a new manifest is safe to apply. It is omitted
-     * if the cluster has no manifests.
+     * The plan index that all servers have reached. A manifest from that plan is safe to apply, because no server still
+     * applies an older version. Omitted if the cluster has no manifests.
      */
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
@@ -389,7 +389,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('recalled'),
     era: digestSchema,
-    /** The latest entry that the receiver has signed, as far as the sender knows. */
+    /** The latest log entry that the restarting server has signed, according to the peer that answers. */
     entry: z
       .object({
         before: z.array(nodeIdSchema).max(16),

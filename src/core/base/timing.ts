@@ -39,7 +39,10 @@ export const TIMER_SLACK_MS = 1_000
 export const GOSSIP_FORMED_MS = 10_000
 /** The gossip interval in a small, fully connected cluster in which no node has restarted recently. */
 export const GOSSIP_IDLE_MS = 20_000
-/** How long a restarted node is included in every gossip round, to detect a clone with the same identity. */
+/**
+ * For this long after a peer restarts, this node gossips with it in every round. The apparent restart may be a clone
+ * with the same node key, which shows when the old daemon process keeps answering.
+ */
 export const RESTART_ASKED_MS = 60_000
 export const RESTARTS_ASKED_MAX = 8
 /** The minimum interval between requests for gossip records, because all peers would send the same ones. */
@@ -49,7 +52,7 @@ export const RECORDS_ASK_MS = 500
  * node gossips with one peer per round.
  */
 export const GOSSIP_FANOUT = 2
-/** The maximum number of peers that an update is pushed to. */
+/** The maximum number of peers to which a node directly sends a new gossip record or a new plan. */
 export const PUSH_MAX = 64
 
 /** Nodes propose a new cluster in a fixed order and this far apart, so that their proposals rarely compete. */
@@ -102,7 +105,7 @@ export const LEADER_RECONNECT_MS = 4_000
  * allows for a few round trips and a disk write.
  */
 export const SECOND_VOTER_MS = 5_000
-/** The retry interval for messages that move a peer to another cluster generation. */
+/** The retry interval for the messages that tell peers about a disaster recovery (`muster recover`). */
 export const GENERATION_RETRY_MS = 2_000
 /** How long a peer may stay in an earlier cluster generation before that is reported as a conflict. */
 export const GENERATION_BEHIND_MS = 10_000
@@ -158,8 +161,9 @@ export const FAILOVER_RELAYED_MS = 60_000
 /** muster stops marking a machine as failed after this long, because Kubernetes has moved its pods by then. */
 export const FAILOVER_END_MS = 8 * 60_000
 /**
- * Failover is suppressed if most machines are unreachable at once. That check ignores machines that have been
- * unreachable for this long. The value must exceed FAILOVER_END_MS.
+ * A machine that has been unreachable for this long is left out when the leader checks that half of the machines
+ * respond, which is required for a failover. Otherwise long-dead machines could prevent every failover. The value must
+ * exceed FAILOVER_END_MS.
  */
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
@@ -175,7 +179,10 @@ export const APPS_OVERDUE_MS = 5 * 60_000
 
 export const REPLICATION_RETRY_MS = 400
 
-/** How long a node waits for mesh paths to all live peers, so that one broken peer cannot block the others. */
+/**
+ * How long a starting node waits for mesh connections to all live peers before it continues without them. Without this
+ * limit, one broken peer would keep all other nodes from starting.
+ */
 export const MESH_WAIT_MS = 20_000
 
 /** How often a non-voter checks whether its status has changed, and sends a heartbeat if it has. */
@@ -258,7 +265,10 @@ export const OS_ROLLOUT_STEP_MS = 20 * 60_000
  * gave has expired, so no quorum depends on the server.
  */
 export const ISOLATED_MS = 90_000
-/** A server checks every 1 to 2 s whether it is isolated. A gap longer than this means that its process was frozen. */
+/**
+ * The longest allowed gap between two checks of whether this server is cut off from the cluster. The checks run every 1
+ * to 2 s, so a longer gap means that the daemon was frozen, and the time in isolation is counted from zero again.
+ */
 export const ISOLATED_GAP_MS = 10_000
 /**
  * A local etcd member that reported having no leader is assumed to still have none for this long if it stops answering.

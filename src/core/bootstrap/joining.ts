@@ -67,7 +67,8 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node without a cluster reconsiders a cluster that it refused to join, because the reason may no longer apply.
+  // A node that is free to join requests the peer's genesis even if it has rejected that genesis before, because the
+  // reason for the rejection may have been fixed.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -101,7 +102,8 @@ export function handleGenesisShare(
   const named = genesisIdOf(crypto, certified.genesis)
   if (named === state.genesisId) return
   const mayJoin = state.genesisId === null && state.blocked === null
-  // Verifying hundreds of signatures is expensive, so skip a cluster that this node cannot join and no peer advertised.
+  // Verifying a genesis can mean checking hundreds of signatures. Do so only if this node may join that cluster, or
+  // needs to confirm a peer's claim that the cluster exists.
   if (!mayJoin && !joining.claimed.has(named)) return
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {

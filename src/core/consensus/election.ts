@@ -82,13 +82,13 @@ function loseLeader(step: Step): void {
   becomeLeaderless(step, replication.leaderTerm)
 }
 
-/** Forgets the current leader when a committed entry shows a later term, so that the new leader is accepted. */
+/** Forgets the current leader if a committed log entry has a later Raft term, which proves that it was replaced. */
 export function leaveTermBehind(step: Step, proven: Term): void {
   const { replication } = step.state
   if (proven <= replication.leaderTerm) return
   loseLeader(step)
   becomeLeaderless(step, proven)
-  // Send a heartbeat immediately, which is how an agent finds the new leader.
+  // Send a heartbeat now, because an agent learns who the new leader is from a server's reply to its heartbeat.
   step.state.heartbeats.nextAt = step.now
 }
 
@@ -100,8 +100,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // Give this agent just enough time to reconnect before it considers the leader lost. The leader's last message may be
-  // several seconds old, so the timeout could otherwise expire at once.
+  // This agent has lost its connection to the leader. Set its leader timeout to expire in LEADER_RECONNECT_MS.
+  // Otherwise the timeout, which counts from the leader's last message, could expire before the agent can reconnect.
   const timeoutMs = leaderTimeoutMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
@@ -153,7 +153,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   const isGranted =
     !hearsLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
-    // Grant one vote per term (rule 2). The same candidate may ask again.
+    // Grant one vote per term (rule 2 of docs/protocol.md). The same candidate may ask again.
     (message.pre || voting.vote === null || voting.vote === from)
   if (!isGranted) {
     refuseVote(step, from, message.pre)
@@ -273,7 +273,10 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
     return id === state.id || (at !== undefined && now - at < LEADER_QUORUM_MS)
   })
 
-/** Checks that a quorum remains if this voter is removed (rule 6). Returns null if so, or else what is missing. */
+/**
+ * Checks that a quorum remains if this voter is removed (rule 6 of docs/protocol.md). Returns null if so, or else what
+ * is missing.
+ */
 export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
   const living = livingVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => living.includes(voter))

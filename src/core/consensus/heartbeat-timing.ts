@@ -20,12 +20,13 @@ export function memberHeartbeatMs(state: NodeState): number {
 }
 
 /**
- * Whether the machine is test-booting a new OS image. Heartbeats are faster then, in case the image breaks networking.
+ * Whether the machine is test-booting a new OS image. It then sends heartbeats more often, to notice sooner if the
+ * image has broken its network.
  */
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // An agent that is being promoted to server already takes part in elections, so it sends heartbeats more often.
+  // Use the shorter heartbeat interval if this agent is being promoted to server and already takes part in elections.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS

@@ -59,7 +59,9 @@ export interface HeartbeatState {
   sentFactsAt: Millis
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
-  /** The urgent part of the status as last sent. A change triggers an immediate heartbeat. */
+  /**
+   * The last sent values of the status fields that the leader needs urgently. A change triggers a heartbeat at once.
+   */
   sentNews: string
   askNext: number
   /** Voters only: the last heartbeat received from the leader. */
@@ -116,7 +118,10 @@ const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
-/** Whether a node's status is stale because it sends other messages but no heartbeats, as a removed node does. */
+/**
+ * Whether a node's last status report is outdated: the node still sends messages, but has stopped sending the
+ * heartbeats that carry its status. This happens when a node learns that it was removed.
+ */
 function hasStaleFacts(state: NodeState, id: NodeId): boolean {
   const { replication, heartbeats, heard } = state
   const { leadership } = replication
@@ -167,8 +172,8 @@ export function tickHeartbeats(step: Step, own: OwnFacts): void {
   if (certifiedOf(state) === null || state.blocked !== null) return
   const { leadership } = state.replication
   if (leadership !== null) {
-    // Delay the heartbeat while incoming messages are queued, because they may show that more nodes are alive. A new
-    // leader's first heartbeat is never delayed.
+    // The leader's heartbeat lists the live nodes. Delay it while received messages are unprocessed, or their senders
+    // could be listed as unreachable. A new leader's first heartbeat is never delayed.
     const isNew = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNew)) return
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
@@ -461,7 +466,8 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   const { state } = step
   const { leader, leaderTerm, role } = state.replication
   if (message.leader !== 'me') {
-    // Another server named the leader. Contact that leader, but do not assume that it is alive.
+    // The reply comes from a server that is not the leader. If it names a leader, contact that node, but do not follow
+    // it until it answers, because it may have failed.
     const mayHelp = isOwnGeneration(state, message.era) && leader === null && role === 'idle'
     if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
     return

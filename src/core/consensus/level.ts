@@ -1,6 +1,7 @@
 /**
- * Chooses the data format level of a new cluster: the highest that all initial members support (rule 16). A cluster
- * always forms at the lowest level, and its first log entry sets the chosen level. Only an operator can raise it later.
+ * Chooses the data format level of a new cluster: the highest that all initial members support (rule 16 of
+ * docs/protocol.md). A cluster always forms at the lowest level, and its first log entry sets the chosen level. Only an
+ * operator can raise it later.
  */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
@@ -33,7 +34,7 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
   if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
   const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
   if (!mayLead) return
-  // Until the cluster has formed, any known machine may become one of its initial members.
+  // Before the genesis is agreed, the initial members are unknown, so save the format level of every known machine.
   const founders =
     genesis?.genesis.members.map(({ id }) => id) ??
     [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
@@ -47,8 +48,8 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
 }
 
 /**
- * Queues the format level for the cluster's first log entry. `leadership.isFirst` stays true while the leader waits to
- * learn an initial member's level.
+ * Proposes a new cluster's format level: the highest that all initial members support. If a member's level is unknown,
+ * waits for up to UNKNOWN_FOUNDER_WAIT_MS and then keeps the lowest level.
  */
 export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
   const { state, now } = step
@@ -67,7 +68,8 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )
-  // Set the format level before admitting any node, because a new node's release may be too old for that level.
+  // Put the format level change ahead of any queued join requests. Otherwise a node could be admitted whose muster
+  // release is too old for that level.
   leadership.queue.unshift({
     kind: 'level',
     level,

@@ -22,7 +22,10 @@ export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
 export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 
 export interface RecallState {
-  /** The voting state that was on disk at startup. Null once this process has signed anything. */
+  /**
+   * The last vote and log entry on disk at startup. If a peer has a newer signature from this node, the disk is an old
+   * copy. Null once this daemon process has signed anything.
+   */
   remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
   /** Whether this server has started to check that its disk was not restored from an old copy. */
   began: boolean

@@ -66,7 +66,8 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
   const { certified, voting } = state.durable
-  // Prefer the uncommitted entry. It is always the newer one, because a commit clears any entry that it supersedes.
+  // `accepted` is the uncommitted log entry, and `certified` the last committed one. `accepted` is newer whenever it
+  // exists, because it is cleared when a commit supersedes it.
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Finds the machines to mark as failed in Kubernetes (rule 14). Without this, Kubernetes takes one minute to notice a
- * dead node, and six to move its pods.
+ * Finds the machines to mark as failed in Kubernetes (rule 14 of docs/protocol.md). Without this, Kubernetes takes one
+ * minute to notice a dead node, and six to move its pods.
  *
  *     unreachable for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
  *
@@ -45,7 +45,7 @@ export interface FailoverState {
    * other machines, a new leader starts counting at the election.
    */
   formerLeader: NodeId | null
-  /** When the mesh's path to a peer stopped being direct. */
+  /** For each peer, when the mesh lost its direct (not relayed) WireGuard connection to that peer. */
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
   checkAt: Millis
@@ -93,7 +93,8 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     sendAll(step, votersOf(state), request)
     probe(request)
   }
-  // Ping all members to learn quickly which are alive. Waiting for the agents' heartbeats would take seconds.
+  // A machine is failed over only if half of the members have responded since it became unreachable. Ping them now,
+  // because waiting for their next heartbeats would delay the failover by seconds.
   if (hasNew && !isLargeCluster(plan)) ping(step, idsOf(plan))
   order(step, lostMembers(step, plan))
 }
@@ -182,8 +183,8 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
 }
 
 /**
- * Tells the host layer which machines to mark as failed. The list expires unless it is renewed, so that an outdated
- * list is not applied if the core hangs.
+ * Requests that these machines be marked as failed in Kubernetes. The request expires unless it is repeated, so that a
+ * stalled daemon does not mark a machine that has come back in the meantime.
  */
 function order(step: Step, lost: readonly Member[]): void {
   const { state, now } = step

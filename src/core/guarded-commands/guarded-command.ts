@@ -1,7 +1,8 @@
 /**
  * Controls a guarded command (`muster run`) on the node that holds the disruption lock. The command starts once a
  * majority of servers has approved, and ends when its process exits or the machine reboots. The lock is released when
- * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6).
+ * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6
+ * of docs/protocol.md).
  */
 
 import { millis } from '../base/ids.ts'
@@ -53,7 +54,8 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // If the daemon crashed before replying, the same process asks again whether it may start. Approve it again.
+  // A `muster run` process repeats its request to start if the daemon crashed after approving it but before replying.
+  // Give that process the same approval.
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
     return
@@ -124,7 +126,8 @@ export function tickGuardedCommand(step: Step): void {
   }
   const { attempt } = act
   if (errand.wanted?.attempt !== attempt) errand.wellSince = null
-  // The lock of a `muster run --all` step is never treated as abandoned, because no client has to keep polling for it.
+  // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
+  // daemon runs the command itself and no client polls, so keep marking the lock as in use.
   const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
@@ -149,7 +152,10 @@ export function tickGuardedCommand(step: Step): void {
 const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
 
-/** Decides whether the command starts or the lock is released unused. The persisted decision is final (rule 2). */
+/**
+ * Decides whether a `muster run` command starts, or its disruption lock is released unused. The decision is saved to
+ * disk and never changed (rule 2 of docs/protocol.md).
+ */
 function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecision | null {
   const { state, now } = step
   const { asking, wanted, waitsSince } = state.errand
@@ -226,7 +232,9 @@ export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | nul
   return { attempt: act.attempt, words, reboots, drains, process: begun?.process ?? null, hasBooted }
 }
 
-/** Records whether the command succeeded. After a failure, no reboot is expected any more. */
+/**
+ * Records the result of a `muster run --all` command. A failed command ends at once, even if it was meant to reboot.
+ */
 export function noteGuardedCommandVerdict(
   { state }: Step,
   { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,

@@ -49,7 +49,10 @@ function forgetStale({ lockQueue }: NodeState, now: Millis): void {
   for (const [id, { at }] of lockQueue) if (now - at >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
 }
 
-/** Returns why the node's command cannot run now, or null. The caller checks the queue and the leadership. */
+/**
+ * Returns why a node's `muster run` command cannot start now, or null. This does not check whether another command is
+ * queued ahead of it, or whether the node is the leader.
+ */
 function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
   const { state, now } = step
   const { act, datastore, settings } = plan

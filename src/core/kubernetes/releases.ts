@@ -16,7 +16,7 @@ const SINCE = {
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
   /** The `--embedded-registry` flag, with support for mirroring every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
-  /** The k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing`, and extra arguments for etcd. */
+  /** Support for the k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing` and etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
   /** Support for passing arguments to kube-router, which by default assumes that all machines are on one LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
@@ -49,7 +49,7 @@ interface OwnEtcd {
   readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
   readonly newer: readonly [minor: number, patch: number]
-  /** The recommended intermediate release, which has the last etcd 3.5. */
+  /** The release to install before upgrading to one with etcd 3.6. It bundles the last etcd 3.5. */
   readonly between: string
 }
 
@@ -61,7 +61,7 @@ const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
 const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
   a > x || (a === x && b >= y)
 
-/** Classifies the bundled etcd: `old` is before 3.5.26, `mended` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
+/** Classifies the bundled etcd: `old` is before 3.5.26, `fixed` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
 function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
   const { fixed, newer } = OWN_ETCD[kind]
   if (isFrom(minor, patch, newer)) return 'newer'

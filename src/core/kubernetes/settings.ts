@@ -126,7 +126,7 @@ export function k3sDifferences(
   keyOf: (setting: string) => string | null = (setting) => setting,
 ): readonly string[] {
   if (here === null || inPlan === null) return []
-  // The result is cached, because this runs every second and settings are immutable.
+  // The settings are compared every second, so cache the result. That is safe, because settings objects never change.
   const before = compared.get(inPlan)
   const differences = before?.here === here ? before.differences : findDifferences(here, inPlan)
   compared.set(inPlan, { here, differences })
@@ -140,7 +140,8 @@ export function k3sDifferences(
 }
 
 function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
-  // Ignore the version if the local configuration names none, because `muster k3s upgrade` then manages it.
+  // If this machine's configuration sets no k3s version, do not report the cluster's version as a difference. The
+  // operator then chooses the version with `muster k3s upgrade`.
   const isOpen = here.version === null && here.artefacts.length === 0
   return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))

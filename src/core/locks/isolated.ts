@@ -36,7 +36,8 @@ export function tickIsolated({ state, now }: Step): void {
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
-  // The server of a single-server cluster is always the leader, so it never counts as isolated.
+  // While a new OS image is being test-booted, track how long this node has had no leader. A single server is always
+  // its own leader, so it never counts as cut off.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -89,7 +90,8 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // Check that etcd is still leaderless now, because it may have found a leader since its last report.
+  // etcd must have had no leader for a long time, and must confirm that now. The duration alone is not enough, because
+  // it keeps counting while etcd does not respond.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -122,11 +122,12 @@ function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['aski
 /**
  * Whether this server may approve the lock holder's operation. Both the committed state and any pending entry must show
  * the lock as held, so that a released lock is never approved. An operation that takes a server down also requires the
- * other servers to be a healthy majority, unless an operator accepted downtime (rule 6).
+ * other servers to be a healthy majority, unless an operator accepted downtime (rule 6 of docs/protocol.md).
  */
 function mayPermit(state: NodeState, act: LockIdentity): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
-  // This server may be about to roll back and reboot on its own (isolated.ts), so no other server may go down.
+  // Approve nothing while this server is about to reboot into its previous OS image (isolated.ts). Otherwise two
+  // servers could be down at once.
   if (state.os.selfRollbackAt !== null) return false
   const { certified, voting } = state.durable
   const holds = (plan: Plan | undefined): boolean =>
@@ -176,7 +177,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // Comparing the lock number is enough, because this node only requests approval for the lock that it holds.
+  // Ignore an approval unless its disruption lock number (`attempt`) matches this node's pending request.
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
   // Silently ignore an approval that answers an earlier request or arrives too late.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return

@@ -1,6 +1,6 @@
 /**
- * Predicts whether a server can go down without breaking the quorum (rule 6), so that the leader does not schedule a
- * reboot that the servers would refuse. The binding decision is made by a majority, in permits.ts.
+ * Predicts whether a server can go down without breaking the quorum (rule 6 of docs/protocol.md), so that the leader
+ * does not schedule a reboot that the servers would refuse. The binding decision is made by a majority, in permits.ts.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -48,7 +48,8 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
  * it. No other server may go down until the member is recorded, because etcd's quorum may need its vote.
  */
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
-  // Use each member's own report, because the leader's summary of those reports is one heartbeat behind.
+  // Read etcd's member list from each server's own report. The leader's summary is one heartbeat older, and could miss
+  // a member that has just joined.
   const reported = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
   const voters = reported.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(

@@ -67,8 +67,8 @@ export function trackDowntime(step: Step, plan: Plan): void {
     }
     const known = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
-    // Restart the downtime count if the member has sent anything since the count began. The liveness check above can
-    // miss a brief return while this process is frozen.
+    // Restart a member's downtime from zero if it has sent anything since it became unreachable. The member may have
+    // been up briefly without being seen as alive, for example while this daemon was frozen.
     const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
     if (isBroken) members.set(id, { since: now, seq })
   }

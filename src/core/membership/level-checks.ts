@@ -1,4 +1,7 @@
-/** Checks that the format level is raised only if every member is known to support the new level (rule 16). */
+/**
+ * Checks that the format level is raised only if every member is known to support the new level (rule 16 of
+ * docs/protocol.md).
+ */
 import { joinNames } from '../base/join-names.ts'
 import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'

@@ -107,7 +107,8 @@ const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesO
 function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.act !== null) return []
-  // Growing from one server needs two spare agents, because muster promotes in pairs to keep the server count odd.
+  // Warn if the cluster should have more than its one server, but fewer than two agents can be promoted. muster
+  // promotes agents in pairs, to keep the number of servers odd.
   const { members, settings } = plan
   const isAlone =
     servers.length === 1 && members.length > 2 && serverTarget(settings.servers, members.length) > 1
@@ -164,7 +165,10 @@ function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostPr
   })
 }
 
-/** Returns the age of a node's rollout step, or of the oldest history entry if the step began before that. */
+/**
+ * Returns how long ago a node's OS upgrade began. If the history no longer reaches back that far, returns the age of
+ * its oldest entry as a lower bound.
+ */
 export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
   const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
   return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))
@@ -185,7 +189,7 @@ const unreachableHolder = (
 const breakLockHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
-/** Returns when the disruption lock was taken: the earlier of the leader's timestamp and this node's first sighting. */
+/** Returns when the disruption lock was taken: the time in the history, or when this node first saw it, if earlier. */
 export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act } = plan
   if (act === null) return null

@@ -1,6 +1,6 @@
 /**
  * Maintains the number of servers. The leader replaces failed servers, promotes agents and carries out removals. Both
- * the voters and the datastore must have a quorum before and after each step (rule 6).
+ * the voters and the datastore must have a quorum before and after each step (rule 6 of docs/protocol.md).
  */
 
 import { compareText, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -193,11 +193,15 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   }))
   const first = dead.find(({ error }) => error === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
-  // Wait until the etcd learner left by a failed join is removed. Starting another join would add a new learner.
+  // A dead server cannot be removed while etcd has a learner (a joining member). Wait until the learner is gone, and
+  // start no other join, because its learner would block the removal again.
   return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
-/** Returns a plan change that records that etcd has removed a server. Waits first, in case the report is outdated. */
+/**
+ * Returns the plan change for a server that the plan lists as an etcd member, but etcd does not. Returns `wait` at
+ * first, because the member list that etcd reported may be outdated.
+ */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
   if (first === undefined) return null
@@ -325,11 +329,11 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
 
 export const LEARNER_PENDING = 'another server is still joining the datastore'
 
-/** Returns why the server cannot be removed safely (rule 6), or null if it can. */
+/** Returns why the server cannot be removed safely (rule 6 of docs/protocol.md), or null if it can. */
 export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  // Also check the heartbeat timeouts, which detect an unreachable server seconds before Raft's quorum check does.
+  // Check the quorum a second time using heartbeats, which reveal an unreachable server seconds earlier than Raft does.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
   if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
@@ -381,8 +385,8 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // An outdated etcd member list may predate the server's join. A missing server therefore counts as removed only if an
-  // earlier list included it, or after a delay.
+  // A server that is missing from etcd's member list may not have been removed: the list may be from before it joined.
+  // Trust the list only if it included the server earlier, or if enough time has passed for a fresh list to arrive.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
@@ -401,8 +405,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
 }
 
 /**
- * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6). This happens if another
- * server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
+ * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6 of docs/protocol.md). This
+ * happens if another server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
  */
 function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal
@@ -417,7 +421,10 @@ function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   return factsOf(state, id)?.datastore?.healthy === true && listed?.voter === true && listed.healthy
 }
 
-/** Returns the lock number of the current server removal, or null if there is none or it is unsafe right now. */
+/**
+ * Returns the number of the disruption lock under which a server is being removed. Returns null if no server is being
+ * removed, or if removing it now would break a quorum.
+ */
 export const removalUnderWay = ({ membership: { removal } }: NodeState): number | null =>
   removal?.unsafeSince === null ? removal.attempt : null
 

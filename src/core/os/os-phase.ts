@@ -14,8 +14,8 @@
  * - If an operator ends the rollout step during a trial, the image is kept once it is healthy, because a reboot needs a
  *   step. If a power cut booted it and the rollout was aborted, the next boot uses the previous image (`disowned`).
  *
- * A server needs a permit to drain, to reboot, and to roll back a trial, which is also a reboot (rule 6). It goes down
- * only in its maintenance window, except to roll back an unhealthy image.
+ * A server needs a permit to drain, to reboot, and to roll back a trial, which is also a reboot (rule 6 of
+ * docs/protocol.md). It goes down only in its maintenance window, except to roll back an unhealthy image.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -109,7 +109,8 @@ const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
 export const isBeforeReboot = (phase: OsPhase): boolean => BEFORE_REBOOT.has(phase)
 
 export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
-  // If the rollback also restores the datastore, wait for Kubernetes to stop before rebooting.
+  // If an OS rollback also restores an etcd snapshot, reboot only after Kubernetes has been stopped. Otherwise the
+  // older Kubernetes would start at boot, on data from the newer version.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
   switch (osPhase(state, plan, now)) {
     case 'staged':
@@ -135,7 +136,9 @@ export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
 export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
 
-/** Whether the machine can run and expose pods. This is required only during a trial boot (rule 17). */
+/**
+ * Whether the machine can run and expose pods. This is required only during a trial boot (rule 17 of docs/protocol.md).
+ */
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
@@ -150,7 +153,8 @@ function isCalledOff(
   attempt: number,
   now: Millis,
 ): boolean {
-  // Check that a maintenance window is configured, because `isOpen` is always false just after the daemon starts.
+  // `isOpen` is false just after the daemon starts, even without a maintenance window. Ignore it if no window is
+  // configured, or a daemon restart would cancel the upgrade.
   const isOutOfHours = policy.window !== null && !isOpen
   if (!isOutOfHours && state !== 'aborted') return false
   return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
@@ -167,8 +171,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
 }
 
 /**
- * Whether this node is in contact with a majority of servers. A leader without a majority steps down within {@link
- * LEADER_QUORUM_MS}, so a heartbeat received after that period proves that the leader has a majority.
+ * Whether this node is the leader, or has heard from the leader at least {@link LEADER_QUORUM_MS} after becoming
+ * healthy. A leader without a majority steps down within that time, so this proves contact with a majority of servers.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
@@ -203,7 +207,7 @@ export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this mach
 const isOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs
 
-/** Whether the trial image comes from an earlier rollout step, and is not the image that this rollout wants. */
+/** Whether the OS image that is being test-booted is left over from an earlier upgrade, and is no longer wanted. */
 export const isLeftover = (
   { target, isBack }: OsRollout,
   attempt: number,

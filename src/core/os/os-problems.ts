@@ -105,7 +105,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
           : 'fix the cause of the failure before the rollout’s deadline, or this machine rolls back to its previous image',
     })
   }
-  // A failed upgrade is no longer a problem once the whole cluster is rolling back.
+  // Warn that this machine fell back to its previous OS image, unless the whole cluster is being rolled back anyway.
   if (facts.fallback !== null && facts.trial === null && !isBack) {
     problems.push({
       code: 'os.fell-back',
@@ -134,7 +134,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   ]
 }
 
-/** Warns about a server that cannot roll back its failed image, because the quorum may depend on the server. */
+/** Warns that this server's new OS image has failed, but rebooting into the old image could break the quorum. */
 function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
   if (trialSince === null || now < trialEnd(state, now) + ISOLATED_MS) return []

@@ -1,4 +1,4 @@
-/** Performs this node's step of an OS image rollout (rule 7). os-phase.ts defines the phases. */
+/** Performs this node's step of an OS image rollout (rule 7 of docs/protocol.md). os-phase.ts defines the phases. */
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
@@ -25,7 +25,8 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // Assume that a reboot is imminent, because an OS rollback may have begun before the daemon restarted.
+  // If the daemon starts and finds an OS rollback in progress, assume that the machine is about to reboot. This keeps
+  // it from approving another server's reboot at the same time.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -49,7 +50,7 @@ export function tickOsRolloutStep(step: Step): void {
   signReboot(step)
 }
 
-/** Returns what the host layer should do with the A/B slots, or null if it must not touch them. */
+/** Returns the desired state of this machine's A/B slots, or null if the slots must be left alone. */
 export function osOrder(step: Step): OsOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -80,7 +81,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // The upgrade is cancelled. Both instructions below uncordon the node and keep the new image from booting.
+    // The OS upgrade is cancelled. Both `rest` and `stage` uncordon the node and keep the new image from booting.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -140,7 +141,8 @@ function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // `step` need not be checked, because permits.ts discards an approval that was given for a different operation.
+  // The servers' approval is always for the current operation (drain, reboot or rollback), because permits.ts discards
+  // it when the operation changes. Comparing the disruption lock number is therefore enough.
   return state.acts.permitted === act.attempt
 }
 

@@ -84,7 +84,8 @@ const causeKinds = [
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
     /**
-     * Set if the command applies manifest changes at once, without a rollout. Only entries from 0.1.0 clusters lack it.
+     * Makes a configuration change apply its manifests immediately, without a rollout. It is absent in configuration
+     * changes from muster 0.1.0.
      */
     manifestsAtOnce: z.literal(true).optional(),
   }),
@@ -130,7 +131,7 @@ const causeKinds = [
     reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
-  /** Records that a server rebooted without the disruption lock, at plan index `since`. */
+  /** Records that a server rebooted without holding the disruption lock. `since` is the plan index at the reboot. */
   z.strictObject({ kind: z.literal('unguarded'), node: nodeIdSchema, since: countSchema }),
 ] as const
 
@@ -236,7 +237,7 @@ export const signRebootResult = (
 
 /**
  * Whether a signed reboot result is valid for the current disruption lock. A successful upgrade must report the new
- * image's digest, and a successful rollback must report any other digest (rule 7).
+ * image's digest, and a successful rollback must report any other digest (rule 7 of docs/protocol.md).
  */
 function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResult): boolean {
   return (

@@ -40,7 +40,8 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     const { errand, ...changed } = { ...plan, ...changes }
     return {
       ...changed,
-      // Omit the key if the value is undefined, because the key would change the plan's hash.
+      // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
+      // hashed.
       ...(errand !== undefined && { errand }),
       history: [...changed.history, { ...line, ...newVersion(plan, changed) }].slice(-HISTORY_MAX),
     }

@@ -1,4 +1,7 @@
-/** Authorises commands (rule 9). They must come from a server or be signed by an operator; a token is not enough. */
+/**
+ * Authorises commands (rule 9 of docs/protocol.md). They must come from a server or be signed by an operator; a token
+ * is not enough.
+ */
 import type { Crypto } from '../base/crypto.ts'
 import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'

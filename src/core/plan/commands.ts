@@ -1,6 +1,6 @@
 /**
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
- * signature (rule 9). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
+ * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
  */
 import * as z from 'zod'
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
@@ -78,13 +78,16 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('demote'), node: wordSchema }),
   /** Forcibly releases a disruption lock, whatever its holder is doing. */
   z.strictObject({ verb: z.literal('act-break'), attempt: countSchema }),
-  /** Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6). */
+  /**
+   * Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6 of
+   * docs/protocol.md).
+   */
   z.strictObject({ verb: z.literal('act-run'), node: wordSchema, acceptDowntime: z.boolean() }),
   guardedCommandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
     settings: settingsChangeSchema,
-    /** Restart servers even if too few remain to keep the cluster available (rule 6). */
+    /** Restart servers even if too few remain to keep the cluster available (rule 6 of docs/protocol.md). */
     acceptDowntime: z.boolean(),
     /** The operator has confirmed a downgrade of k3s or k0s. */
     allowDowngrade: z.literal(true).optional(),

@@ -93,7 +93,7 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** Returns how many machines beyond the expected number can be present at bootstrap without a split brain. */
+/** Returns how many machines more than expected may take part in bootstrap without the risk of forming two clusters. */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
 /** The number of nodes needed to form a cluster: a majority of the expected nodes plus the tolerated extra node. */

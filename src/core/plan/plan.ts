@@ -52,7 +52,7 @@ export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboo
 
 /**
  * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the
- * cluster carries the same ID (rule 8).
+ * cluster carries the same ID (rule 8 of docs/protocol.md).
  */
 export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
@@ -68,7 +68,7 @@ const lockSchema = z.discriminatedUnion('kind', [
     kind: z.literal('run'),
     node: nodeIdSchema,
     attempt: countSchema,
-    /** The server may go down even if the cluster loses its quorum meanwhile (rule 6). */
+    /** The server may go down even if the cluster loses its quorum meanwhile (rule 6 of docs/protocol.md). */
     acceptDowntime: z.boolean(),
   }),
   z.strictObject({
@@ -101,7 +101,10 @@ export const DEPARTED_MAX = 256
 const departedSchema = z.strictObject({
   id: nodeIdSchema,
   name: z.string().max(63),
-  /** The mesh address, which is never reused (rule 5). Empty if the node was revoked before it got an address. */
+  /**
+   * The mesh address, which is never reused (rule 5 of docs/protocol.md). Empty if the node was revoked before it got
+   * an address.
+   */
   address: z.string().max(64),
   why: z.enum(['removed', 'dead', 'replaced', 'revoked']),
   /** The node was a server, and so knows the servers' secrets. */
@@ -172,7 +175,7 @@ export const planSchema = z.strictObject({
   departed: z.array(departedSchema).max(DEPARTED_MAX),
   nextAddress: countSchema,
   secrets: z.array(sealedSecretSchema).max(16),
-  /** Counts the disruption locks and image rollout steps granted so far, to give each a unique `attempt`. */
+  /** A counter that gives each disruption lock, and each OS upgrade of an agent, a unique number. */
   acts: countSchema,
   /** The disruption lock, which allows one disruptive operation at a time. Null while the lock is free. */
   act: lockSchema.nullable(),
@@ -193,7 +196,7 @@ export type Plan = z.infer<typeof planSchema>
 /** Returns the cluster settings in the current format, whatever the plan's format level. */
 export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
-/** Returns the number (`epoch`) of the attempt that created the datastore, or that is creating it now. */
+/** Returns which of the numbered attempts to create the datastore succeeded, or the current attempt if none has yet. */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
   clusterId === null && remains === null ? epoch : made
 
@@ -390,7 +393,9 @@ export function withoutDetours(
   return path
 }
 
-/** Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9). */
+/**
+ * Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9 of docs/protocol.md).
+ */
 export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, certified: CertifiedPlan): boolean {
   const { id: era, first } = root
   if (certified.plan.era !== era || certified.index < first.index) return false

@@ -63,7 +63,7 @@ export function agentsLeft(plan: Plan): NodeId[] {
     .map(({ id }) => id)
 }
 
-/** Returns an error if servers have left since the rollout began, so that the next restart would cause downtime. */
+/** Returns an error if a running settings rollout now has too few servers to restart one without downtime. */
 export function asksForDowntime(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || rollout.acceptDowntime || serversLeft(plan).length === 0) return null
@@ -71,7 +71,7 @@ export function asksForDowntime(plan: Plan): string | null {
 }
 
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
-  // With an external datastore and two servers, one server's API stays available while the other restarts.
+  // Word the error accurately: with an external datastore, restarting one of two servers does not take the API down.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
   return tooFewServers(members.length, cost)
@@ -117,13 +117,13 @@ export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly
   return { ...rollout, left: [{ ...target, nodes: [...new Set([...nodes, ...known])] }, ...others] }
 }
 
-/** Whether any node may already run the newest settings, in which case the next rollout must be compatible. */
+/** Whether any node may already be running the newest Kubernetes settings in the plan. */
 export function isNewestInUse(plan: Plan): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null) return true
   if (rollout.moved.length > 0 || rollout.under.length > 0 || plan.act !== null) return true
   if (rollout.left.some(({ revision }) => revision === rollout.number)) return true
-  // A server that failed to join may have started with the newest settings.
+  // A server whose etcd join was aborted also counts, because it may have started Kubernetes with the newest settings.
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 

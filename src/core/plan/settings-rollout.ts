@@ -18,7 +18,7 @@ export const settingsRolloutSchema = z.strictObject({
   reason: z.string().max(512).nullable(),
   /** Whether the rollout also rotates the secrets. */
   rotates: z.boolean(),
-  /** Restart servers even if too few remain to keep the cluster available (rule 6). */
+  /** Restart servers even if too few remain to keep the cluster available (rule 6 of docs/protocol.md). */
   acceptDowntime: z.boolean(),
   maxUnavailable: z.number().int().min(1).max(64),
   /** The previous settings, which nodes run until a rollout reaches them. Null once the rollout is done. */

@@ -16,8 +16,8 @@ export interface JoinSettings {
 }
 
 /**
- * Returns the newest k3s settings with which a server can join through an existing, preferably reachable, server.
- * Returns null if every server accepts the cluster's newest settings.
+ * Returns the k3s settings for a server that joins during a settings rollout. They are the newest settings that match
+ * an existing server, preferably a reachable one. Returns null if the rollout's target settings match all servers.
  */
 export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)

@@ -34,7 +34,9 @@ export interface AppsWait {
    * list. Null if a new leader has not received the list from the previous leader.
    */
   excused: readonly string[] | 'next' | null
-  /** The current wait between two machines' updates. Null during an update, or if the rollout is stopped. */
+  /**
+   * The state of the wait for apps between two machines' updates. Null during an update, or if the rollout is stopped.
+   */
   gap: {
     readonly moved: number
     readonly since: Millis
@@ -64,8 +66,8 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  // Publish the apps that each rollout ignores, so that the list survives a leader change. A new leader without the
-  // list waits up to five minutes for those apps.
+  // A rollout does not wait for apps that were already unready when it began. Send that list to the other nodes, or a
+  // new leader would wait up to five minutes for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )

@@ -1,7 +1,7 @@
 /**
  * Lets a machine postpone (decline) a rollout step that it has not started. This happens if its maintenance window
  * closes, the rollout is aborted, or the other servers do not approve its restart. The machine persists the decision
- * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6).
+ * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6 of docs/protocol.md).
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -41,7 +41,8 @@ export function tickDecline(step: Step): void {
     acts.waitsSince = null
     log(step, 'warn', 'act.declined', { act: act.kind, attempt })
   }
-  // Keep the lock until the pending boot into the new OS image is cancelled, because a power cut would boot that image.
+  // Release the disruption lock only once the machine is healthy and the new OS image is no longer selected for the
+  // next boot. Otherwise a power cut would upgrade the machine while it does not hold the lock.
   if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
     acts.result ??= {
       kind: 'declined',
@@ -59,7 +60,8 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server cannot postpone its update once it runs the new settings, because the cluster state would be wrong.
+  // A server may postpone a settings update only while it still runs the old settings. Otherwise the plan would list it
+  // with settings that it no longer runs.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }

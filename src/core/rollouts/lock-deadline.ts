@@ -17,7 +17,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     return
   }
   // Only creating and joining the datastore can time out. Releasing the lock of a server that may be down is unsafe
-  // (rule 6), and after a failed datastore rebuild an operator must decide whether to use another server's data.
+  // (rule 6 of docs/protocol.md), and after a failed datastore rebuild an operator must decide whether to use another
+  // server's data.
   if (act.kind !== 'initialise' && act.kind !== 'join') return
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {
@@ -26,7 +27,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     return
   }
   const error = watchJoiner(step, plan, act)
-  // Abort a failing join early if another server is waiting, because that server may succeed.
+  // Servers join etcd one at a time. If this join keeps failing and another server is waiting, abort it before its
+  // timeout.
   const isInTheWay = act.kind === 'join' && error !== null && othersWait(step, plan, act.node)
   if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
   state.acts.heldSince = null

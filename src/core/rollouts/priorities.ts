@@ -30,7 +30,7 @@ const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   adaptEtcdHeartbeat,
   // Create the datastore before the operations below, because they wait for a healthy node, which needs a datastore.
   beginDatastore,
-  // Until lost servers are replaced, no server can join the datastore or safely go down.
+  // Replace failed servers before the operations below, because until then no server can join etcd or safely restart.
   serversChange,
   // Add missing servers to the datastore before taking any server down.
   proposeJoiner,

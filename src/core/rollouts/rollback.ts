@@ -22,7 +22,8 @@ export function rollbackError(view: StateAt, plan: Plan): { message: string; hin
   if (os === null || former === null) return null
   const errors = servingVersions(view, plan).map((version) => stepError(version, former))
   const [error = null] = errors
-  // Allow the rollback if any server still runs the older version, which proves that this version can read the data.
+  // Allow the OS rollback if any server still runs a Kubernetes version that is compatible with the previous image.
+  // That server shows that the previous image can read the current data.
   if (error === null || errors.includes(null)) return null
   return {
     message: `the previous image may not be able to read the datastore: ${error}`,

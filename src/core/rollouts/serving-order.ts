@@ -10,8 +10,8 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The default timeouts for pod checks. `baselineMs` limits the checks before a change. It must be below DECLINE_MS,
- * after which a waiting command releases its lock.
+ * The defaults for checking that a machine can run pods. `baselineMs` limits the checks before a change. It must be
+ * below DECLINE_MS, or a `muster run` command would give up its disruption lock while waiting for the checks.
  */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000

@@ -1,6 +1,6 @@
 /**
- * Schedules a settings rollout. A node's step starts only once the binary and images are on its disk. The leader keeps
- * its leadership, because only k3s restarts and muster keeps running.
+ * Schedules a rollout of Kubernetes settings. A node is updated only after it has downloaded the k3s binary and images.
+ * The leader need not step down for its own update, because only k3s restarts and muster keeps running.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -76,7 +76,10 @@ function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }
   return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version
 }
 
-/** Returns a joining server's persistent error. If the server uses the new settings, this also halts the rollout. */
+/**
+ * Returns the persistent error of a server that is joining etcd, or null. If the server uses the settings of a running
+ * rollout, the error also halts that rollout, because those settings may be the cause.
+ */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
   const problem = factsOf(state, node)?.distribution?.problem ?? null

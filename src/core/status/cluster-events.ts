@@ -52,7 +52,7 @@ const openEventSchema = z.object({
   since: z.string().max(64),
   /** True if this machine saw no leader when it raised the event, which may mean that only this machine was offline. */
   isDoubtful: z.boolean(),
-  /** The message to send when the condition ends. */
+  /** The message to send when the reported problem is over, for example when an unreachable machine is back. */
   about: z.string().max(256),
 })
 
@@ -115,7 +115,7 @@ export function clusterEventsOf(
 ): ClusterEventUpdate {
   const at = new Date(wallMs).toISOString()
   const { era } = status.cluster
-  // A machine that has just joined also skips past events.
+  // On the first run, and right after joining a cluster, send no events for what is already in the cluster's history.
   const isFirst = reported === null || (reported.era === null && era !== null)
   const finished = [status.rollout, status.beside].flatMap((rollout) =>
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
@@ -178,7 +178,10 @@ export function clusterEventsOf(
   }
 }
 
-/** Whether a problem may be missing from the status only because of an exception, and so may not be resolved. */
+/**
+ * Whether an exception while collecting the status may have hidden this problem. If so, its absence from the status
+ * must not be reported as a recovery.
+ */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
@@ -223,7 +226,10 @@ const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
 
 export const endOf = (id: string): string => `${id}:over`
 
-/** Returns the IDs that other members may give the same event: their timestamps can differ by one minute. */
+/**
+ * Returns all IDs under which members may report this event. An ID contains the minute in which the event began, and
+ * other members may have recorded one minute earlier or later.
+ */
 export function idsOfSame(id: string): string[] {
   const [, what, minute, end = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
   const at = timeOf(`${minute}Z`)
@@ -233,10 +239,16 @@ export function idsOfSame(id: string): string[] {
 
 const timeOf = (moment: string): number => new Date(moment).getTime()
 
-/** Truncates a time to the minute. Event IDs stay unique, because a reported condition lasts at least a minute. */
+/**
+ * Truncates a timestamp to the minute, for use in an event ID. Two occurrences of a problem still get different IDs,
+ * because a problem is reported only after it has lasted a minute.
+ */
 const minuteOf = (since: string): string => since.slice(0, 16)
 
-/** Returns the history index to resume reading from. `muster recover` can move the index backwards. */
+/**
+ * Returns the history index after which entries are new. `muster recover` may continue from an older plan, so the
+ * result can be lower than `index`, the last index that was processed.
+ */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
@@ -253,7 +265,7 @@ function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean
   return next?.at != null && timeOf(next.at) - timeOf(since) >= QUORUM_PATIENCE_MS
 }
 
-/** Whether an unreachable machine was removed or replaced, in which case it must not be reported as back. */
+/** Whether an "unreachable" alert ended because the machine left the cluster, rather than because it came back. */
 const hasLeft = (key: string, { nodes }: StatusDocument): boolean => {
   const [, lost] = /^(?:server|agent) (.*)$/.exec(key) ?? []
   return lost !== undefined && !nodes.some(({ id, alive }) => alive && id === lost)
@@ -294,7 +306,10 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
 
 const PROMOTIONS = ['promote', 'promoted']
 
-/** Whether a promotion completes a manual server replacement. An automatic replacement is reported when it begins. */
+/**
+ * Whether this history entry promotes an agent in place of a server that an operator removed or that is unreachable.
+ * Automatic replacements are excluded, because they already raise an event when they begin.
+ */
 function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const changes = ['remove', 'replace-dead', ...PROMOTIONS]
@@ -375,7 +390,8 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
-      // Treat a problem as cluster-wide only once a cluster exists, because only members can deduplicate their events.
+      // Before a cluster has formed, report every problem as this machine's own. Cluster-wide events are deduplicated
+      // by an ID that contains the cluster generation (`era`), which does not exist yet.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
@@ -405,8 +421,8 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
-      // Without a quorum this lookup finds nothing, because one `leader.none` problem then covers all unreachable
-      // servers.
+      // Find the status problem about this unreachable machine. There is none while the quorum is lost, because a
+      // single `leader.none` problem then names all unreachable servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`

@@ -16,7 +16,8 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // Also read entries after an abort, because a machine that was still running the command reports its result later.
+  // Read the history past the end of the rollout, up to the next `muster run`. If the rollout was aborted, a machine
+  // that was still running the command reports its result after that end.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const entries = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {

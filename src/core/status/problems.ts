@@ -84,7 +84,7 @@ export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostPro
     .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
     .map((problem) => excusedByShutdown(state, problem))
 
-/** Restricts a problem source to cluster members, because mesh paths and settings do not apply to other nodes. */
+/** Wraps a function that finds problems, so that it reports nothing unless this node is a cluster member. */
 function ofMember(
   source: (state: NodeState, plan: Plan, now: Millis) => readonly HostProblem[],
 ): ProblemSource {
@@ -221,10 +221,12 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
   const { key, text } = bootstrapWait(state, now)
-  // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
+  // While too few machines have been found, measure the wait from the daemon's start. Otherwise peers that come and go
+  // would keep resetting it, and the warning would never appear.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // Extend the timeout by `settleMs` while the node waits for late machines or searches for an existing cluster.
+  // Bootstrap deliberately pauses for `settleMs` to find late machines or an existing cluster. Delay the warning about
+  // a slow bootstrap by the same time.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {
@@ -237,7 +239,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         hint: 'check that firewalls allow TCP in both directions between all machines. Then run `muster status` on each machine to look for problems',
       }
     case 'held':
-      // Add no warning if this machine's own problems prevent bootstrap, because the status already lists them.
+      // Do not warn that bootstrap is blocked if this machine's own problems block it, because the status lists those.
       if (state.founding.problems.length > 0) return null
       return {
         code: 'founding.held',
@@ -277,7 +279,7 @@ const ISOLATED_HINT =
 
 function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  // The recovery system ignores messages from peers, so every peer would look unreachable.
+  // Report nothing while this machine runs its recovery OS. It ignores all messages, so every peer looks unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
   const problems: HostProblem[] = []
   const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
@@ -286,7 +288,8 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const isIn = memberOf(plan, state.id) !== undefined
   const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
-  // Only members get the leader's heartbeats. Other nodes learn of a leader from replies to their join requests.
+  // A node that has not joined gets no heartbeats from the leader. It reports a missing leader only if no recent reply
+  // to its join requests has shown that there is one.
   const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
     const needed = majorityOf(plan.voters.length)
@@ -323,7 +326,8 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
-  // Delay the warning: a relayed path takes seconds to set up, and the peer may just have lost power.
+  // Warn about a peer only after the mesh has failed to reach it for MESH_WAIT_MS. Until then, a relayed connection may
+  // still come up, or the peer may turn out to be powered off.
   const unreachable = unreachablePeers(state, now).filter(
     (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
   )
@@ -453,7 +457,7 @@ function noteProblems(step: Step, onBug: OnBug): void {
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
-/** Returns when a new problem began. A member may have been unreachable since before this daemon started. */
+/** Returns when a newly seen problem began: now, or for an unreachable member, the start of its recorded downtime. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)

@@ -37,7 +37,7 @@ function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
 
 const NO_OS = { slot: null, version: null, digest: null } as const
 
-/** What the host layer adds to the status. */
+/** The input to the status that comes from the daemon's I/O code (src/host). */
 export interface HostReport {
   /** The problems with the state store and the network. Mesh and Kubernetes problems are reported separately. */
   readonly problems: readonly HostProblem[]
@@ -108,7 +108,10 @@ const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const
 const NO_ROLLOUT = { rollout: null, beside: null } as const
 
-/** A minimal member list, used if building the full list throws. Backups and pod DNS names depend on the list. */
+/**
+ * Builds a minimal member list for the status, in case building the full list throws. An empty list would not do,
+ * because backups and pod DNS names are derived from it.
+ */
 const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
   (plan?.members ?? [])
     .map(
@@ -151,7 +154,8 @@ function clusterState(
   }
   const servers = plan.members.filter((member) => member.role === 'server')
   const isIn = memberOf(plan, state.id) !== undefined
-  // A node that has not joined gets no heartbeats from the leader, so it checks for the problem `leader.none` instead.
+  // A node that has not joined never tracks the leader, so `leader` is null even in a healthy cluster. Such a node
+  // relies on the `leader.none` problem instead.
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
@@ -260,7 +264,7 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
   const relay = meshRelayTo(state.mesh, id)
   if (relay === null) return {}
   const { via } = relay
-  // "a rendezvous" cannot be mistaken for a machine name, because names contain no spaces.
+  // `via` is the name of the relaying machine, or the text "a rendezvous", which is not a valid machine name.
   return {
     relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : via === null ? null : nameOf(plan, via) },
   }

@@ -41,7 +41,7 @@ const TEXT_MAX = 400
 function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
   const plan = planOf(state)
-  // A removed node shares nothing, because the members ignore its messages.
+  // A node that was removed from the cluster does not send its problems to the members, which would ignore them.
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
     blocked ??

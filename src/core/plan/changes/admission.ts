@@ -1,4 +1,7 @@
-/** Admits nodes to the plan. Each new node is assigned its name and address once, permanently (rule 5). */
+/**
+ * Admits nodes to the plan. Each new node is assigned its name and address once, permanently (rule 5 of
+ * docs/protocol.md).
+ */
 
 import { sortedBy } from '../../base/codec.ts'
 import type { Crypto } from '../../base/crypto.ts'
@@ -67,7 +70,10 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }
 
-/** Adds a member, always as an agent, so that a node cannot obtain the servers' secrets just by joining (rule 9). */
+/**
+ * Adds a member, always as an agent, so that a node cannot obtain the servers' secrets just by joining (rule 9 of
+ * docs/protocol.md).
+ */
 export function admitMember(
   plan: Plan,
   { record }: SignedRecord,

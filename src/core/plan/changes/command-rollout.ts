@@ -19,7 +19,8 @@ type RunAll = Extract<Command, { verb: 'run-all' }>
 
 export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandError | null {
   const { errand, voters } = plan
-  // The same command may be submitted again while no machine is running it. All machines then run it again.
+  // Only one `muster run --all` may be in progress. As an exception, repeating the same command restarts it on all
+  // machines, provided that no machine is executing it right now.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {

@@ -1,4 +1,4 @@
-/** Checks that an operator's command is authorised (rule 9), and applies it to the plan. */
+/** Checks that an operator's command is authorised (rule 9 of docs/protocol.md), and applies it to the plan. */
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
@@ -75,7 +75,8 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // Never use an index older than the latest history entry, so that an expired command cannot be replayed.
+  // Commands expire by plan index. Use at least the index of the latest history entry, or a leader could replay an
+  // expired command by proposing it with an old index.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)
@@ -265,7 +266,10 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
       : 'if the machine was in the cluster before, run `muster reset` on the machine so that it joins as a new node',
   )
 
-/** Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10). */
+/**
+ * Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10 of
+ * docs/protocol.md).
+ */
 function revoke(
   crypto: Crypto,
   plan: Plan,
@@ -393,8 +397,8 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (act === null || act.attempt !== attempt)
     return refusal(`lock ${attempt} is not held`, 'run `muster lock list` to see the current locks')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
-  // If the lock was held to restore a backup, the restore is cancelled and another server's data is used. With k0s the
-  // restore is retried instead, because older releases do so and all servers must compute the same result.
+  // Breaking the disruption lock during a restore from backup normally cancels the restore. With k0s the restore stays
+  // planned and is retried, because older muster releases do that and all servers must compute the same plan.
   const isKept = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
@@ -416,7 +420,7 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** Applies new settings. The manifests are changed first, so that only the other settings can trigger a rollout. */
+/** Applies new cluster settings. Manifest changes take effect immediately, and other changes may start a rollout. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): CommandEffect | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)

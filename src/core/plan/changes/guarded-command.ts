@@ -1,6 +1,6 @@
 /**
  * Grants the disruption lock to guarded commands (`muster run`), so that a manual reboot or system update takes the
- * same lock as a rollout. Only the holder's signed result releases the lock (rule 6).
+ * same lock as a rollout. Only the holder's signed result releases the lock (rule 6 of docs/protocol.md).
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -10,7 +10,6 @@ import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
 export interface GuardedCommandError {
-  /** The reason why the command is refused. */
   readonly message: string
   readonly hint: string
   readonly later: boolean

@@ -1,6 +1,7 @@
 /**
- * Promotes and removes servers, one at a time (rules 3 and 6). A server leaves the datastore first, and then the voters
- * and the member list. A revoked server leaves the member list first, so that peers stop serving it.
+ * Promotes and removes servers, one at a time (rules 3 and 6 of docs/protocol.md). A server leaves the datastore first,
+ * and then the voters and the member list. A revoked server leaves the member list first, so that peers stop serving
+ * it.
  */
 import { sortedBy } from '../../base/codec.ts'
 import { compareText, type NodeId } from '../../base/ids.ts'
@@ -134,8 +135,8 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // When the list of former members is full, keep the factory reset entries longest, because a machine erases its data
-  // only after it has seen its own entry.
+  // Choose the former member to forget if the list is full. Avoid machines that were removed for a factory reset,
+  // because such a machine erases its data only after it finds itself in this list.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -148,7 +149,7 @@ export function removeMember(
     departed: all.filter((one) => one !== forgotten),
     secrets: plan.secrets.filter(({ node }) => node !== id),
     ...others,
-    // Keep a removed server in the settings rollout for as long as it is still an etcd member.
+    // A removed server keeps running until it has left etcd, so the settings rollout must keep tracking it until then.
     rollout: plan.datastore.members.includes(id) ? plan.rollout : others.rollout,
     os: after.os,
     ...(image !== null && storeRollout(after, resumedIfComplete(image))),

@@ -1,6 +1,6 @@
 /**
- * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7). The
- * rollout stays active, so that machines that join later also get the image.
+ * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7 of
+ * docs/protocol.md). The rollout stays active, so that machines that join later also get the image.
  */
 
 import type { NodeId } from '../../base/ids.ts'

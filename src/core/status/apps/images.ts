@@ -31,7 +31,8 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
     .filter((node) => hasPlace(node, app))
     .take(CANDIDATES_MAX)
   return [...candidates].flatMap(({ name: machine, images }) => {
-    // An empty list proves nothing: a kubelet can be configured to report no images.
+    // Skip machines that run the app, and machines that list no images, because a kubelet can be configured to list
+    // none.
     if (running.has(machine) || images.length === 0) return []
     const names = new Set(images.flat())
     return pod.images

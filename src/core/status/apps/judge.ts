@@ -85,7 +85,8 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // Give a Deployment's terminating pod low priority, because the replacement pod better explains the outage.
+    // A Deployment's terminating pod on a failed machine already has a replacement. Classify it as `left-behind`, so
+    // that the status prefers to show why the replacement is not ready.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null

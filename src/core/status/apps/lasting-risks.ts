@@ -28,7 +28,8 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
-  // The warning ends when `risk` is null. An undefined `risk` means unknown, for example while the app is down.
+  // The warning that an app runs on only one machine ends when the app is spread (`risk` is null), scaled to zero or
+  // deleted. An undefined `risk` means unknown, for example while the app is down, and keeps the warning.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0

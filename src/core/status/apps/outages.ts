@@ -21,8 +21,8 @@ import { fullName, keyOf } from './workloads.ts'
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
 /**
- * Limits how far the start of an outage is backdated from pod timestamps. The limit is below DOWN_PATIENCE_MS, so that
- * clock skew alone cannot trigger an alert.
+ * The most downtime that is assumed, from pod timestamps, for an app that is first seen down. It is below the alert
+ * delay (DOWN_PATIENCE_MS), so that a wrong clock on the pod's machine cannot trigger an alert immediately.
  */
 const UNSEEN_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
@@ -55,7 +55,9 @@ export interface OutageState {
   readonly recovering: ReadonlyMap<string, number>
 }
 
-/** Returns a state that has these outages and no running timers. */
+/**
+ * Creates the state for outage tracking from known outages, with no app about to be reported as down or as recovered.
+ */
 export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
@@ -114,7 +116,7 @@ export function watchApps(
 }
 
 function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
-  // An app that is down only because of its Ingress is not the root cause.
+  // Choose the app whose error the event quotes. Prefer one whose own pods are down over one whose Ingress is down.
   const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
   const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
   const why = cause?.why == null ? '' : `${whose} ${cause.why}`

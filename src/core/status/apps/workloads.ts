@@ -147,8 +147,8 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
 }
 
 /**
- * The minimum time between a machine's last muster heartbeat and a later kubelet lease renewal. Such a renewal shows
- * that only the muster daemon is down.
+ * If a kubelet renews its lease more than this long after the machine's last muster heartbeat, only the muster daemon
+ * is down and the machine's pods are still running.
  */
 const LEASE_GRACE_MS = 5_000
 /** The maximum age of a kubelet lease that still counts as fresh. The kubelet renews it every ten seconds. */
