@@ -154,7 +154,8 @@ async function* linesOf<T>(
     }
     if (!isEndless && !response.complete && !signal.aborted) throw connectionLost()
   } catch (error) {
-    // For an endless stream, a closed connection only means that the daemon has exited.
+    // A stream marked `isEndless`, such as the event log, runs until the daemon exits. A closed connection is the
+    // normal end of such a stream, so it is not reported as an error.
     const ended = response !== undefined && isEndless && !(error instanceof DaemonApiError)
     if (!signal.aborted && !ended) throw isKnown(error) ? error : connectionLost(error)
   } finally {

@@ -110,7 +110,7 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
       ? 'you cannot do this with a reader’s key, which only shows the status, logs and events'
-      : // Released clients match the start of this message.
+      : // Do not reword the start of this message: released clients recognise the error by that text.
         'this concerns only one machine, and is not available through remote access',
     hint: isForOperators
       ? 'use an operator’s key: pass it to `muster context add`'

@@ -191,7 +191,7 @@ export const ROUTES = {
   events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
 } satisfies RouteTable
 
-/** The permission that each cluster command requires. Each command has its own route. */
+/** The permission that an API client needs for each cluster command. */
 const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   approve: 'command',
   revoke: 'command',

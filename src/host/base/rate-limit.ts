@@ -79,7 +79,8 @@ export class KeyedRateLimits {
 
   take(key: string, now: number): boolean {
     const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    // Evict the least recently used key, so that a busy sender stays limited when the table is full.
+    // Delete and reinsert the key, so that the map stays ordered by last use. A full map then evicts an idle sender.
+    // Evicting a busy sender would reset its rate limit.
     this.#all.delete(key)
     const [oldest] = this.#all.keys()
     if (oldest !== undefined && this.#all.size >= KEYS_MAX) this.#all.delete(oldest)

@@ -29,7 +29,8 @@ export function likelyDenial(program: string, error: string, read = readOrNull):
   const profiles = read('/sys/kernel/security/apparmor/profiles')?.split('\n')
   if (profiles?.includes(`${name} (enforce)`)) return APPARMOR
   const isMusterConfined = read('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
-  // A container cannot list the host's AppArmor profiles, but those profiles still confine programs in the container.
+  // Inside a container, the host's AppArmor profiles apply but cannot be listed. In that case, assume that the program
+  // may be confined if AppArmor ships a profile for it.
   const mayBeConfined = profiles === undefined && UPSTREAM_PROFILES.includes(name)
   return isAccessDenied && (isMusterConfined || mayBeConfined) ? APPARMOR : null
 }

@@ -37,7 +37,10 @@ export interface Core {
 
 type FirstChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
 
-/** Runs the preflight checks during startup on a new machine. A cluster member defers them, to restart quickly. */
+/**
+ * Runs the preflight checks at startup. Skips them if this machine is already in a cluster, so that it restarts
+ * quickly.
+ */
 export async function runFirstChecks({
   config,
   cluster,
@@ -129,7 +132,8 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // Ignore write errors, because saving the node's state to the same disk will also fail and be reported.
+    // Ignore a failure to save the hardware IDs or the downtime record. The node's main state file is on the same disk,
+    // and a failure to save that file is reported to the operator.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
     saveDowntime: (downtime) => void saveDowntime(stateDirectory, downtime).catch(() => undefined),
     problems: () => [

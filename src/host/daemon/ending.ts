@@ -36,8 +36,8 @@ export async function runUntilEnded(
   log.write('info', 'daemon.ending', { how: ending })
   const limitMs = ending === 'interrupted' ? INTERRUPTED_MS : STOP_MS
   const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
-  // If a component fails to stop, exit with code 1 only after Ctrl-C. After `muster reset` the exit code must be 0, so
-  // that systemd does not restart the daemon.
+  // Exit with code 1 if the daemon failed, or if it could not stop cleanly after Ctrl-C. Other exits use code 0 even
+  // after an unclean stop, because systemd would otherwise restart the daemon after `muster reset`.
   return ending === 'failed' || (ending === 'interrupted' && !isClosed) ? 1 : 0
 }
 

@@ -206,7 +206,7 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
 
 export interface SystemParts {
   readonly serving: Serving
-  /** Startup does not wait for the OS updater, because detecting the OS runs several programs in sequence. */
+  /** The OS updater, which manages the A/B slots. It is a promise, so that slow OS detection does not delay startup. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
   readonly commandWatch: GuardedCommandWatch
@@ -309,8 +309,8 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // Start this controller even if machine names are disabled locally, because this machine may become the leader, which
-  // publishes the names to the cluster DNS.
+  // Start the controller that publishes machine names in CoreDNS, even if `names` is off in this machine's
+  // configuration. In that case, the controller removes the entries that this machine published earlier.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

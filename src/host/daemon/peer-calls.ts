@@ -43,7 +43,7 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   const own = [
     ...diagnosticCalls(base, parts),
     ...parts.serving.peerCalls,
-    // Machines ask which k3s or k0s binaries their peers have before they download one.
+    // Tells a peer which k3s or k0s binary it can download from this machine.
     handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerProgram(request)) ?? []].flat()),
     handleCall(K3S_VERSION_CALL, async (request) => [await distribution.versionReport(request)]),
     handleCall(STORE_CALL, async (file, signal, from) => {

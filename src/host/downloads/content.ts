@@ -43,11 +43,14 @@ export interface Content {
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** Copies a local file into the store, where peers can download it. */
   adoptLocal(path: string): Promise<Artefact>
-  /** Moves a finished file on the same file system into the store. Use {@link keep} to retain the file. */
+  /**
+   * Moves a completely written file into the artefact store, which must be on the same file system. The store may
+   * delete the file again unless its checksum is passed to {@link keep}.
+   */
   adoptPart(part: PartialFile): Promise<void>
   /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
   adoptText(name: string, text: string): Promise<Artefact>
-  /** Downloads a Kubernetes manifest from another server, before the manifest is added to the cluster's plan. */
+  /** Downloads a newly uploaded Kubernetes manifest, which the plan does not list yet, from another server. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void

@@ -13,7 +13,10 @@ import type { WrongFileReport } from './origin-record.ts'
 const POLLED_MAX = 16
 /** The timeout of a status query. It is long because a peer hashes the whole file before its first response. */
 const ANSWER_MS = 60_000
-/** The timeout of a data request. The peer has already verified the file, so it should respond immediately. */
+/**
+ * How long a peer may take to start sending a requested file. The time is short, because the peer already did the slow
+ * checksum verification when it answered the preceding status query.
+ */
 const BEGIN_MS = 10_000
 /** The base delay of the exponential backoff after a failed transfer from a peer. */
 const RETRY_MS = 1_000
@@ -117,7 +120,7 @@ export class DownloadPeers {
     })
   }
 
-  /** Whether enough live members have responded to choose a download source. */
+  /** Whether enough reachable members have reported how much of the file they have, so that a source can be chosen. */
   get isComplete(): boolean {
     const alive =
       this.#ports

@@ -78,7 +78,8 @@ export class Download {
     this.#ports = ports
     this.#size = artefact.size
     this.#peers = new DownloadPeers(artefact, ports, signal, () => this.poll())
-    // If a peer has a verified copy of the file, ignore reports that the origin URL serves the wrong content.
+    // Peers may report that the file's download URL serves content with the wrong checksum. Ignore those reports if
+    // some peer has a complete, verified copy, which this machine can download instead.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
   }
@@ -193,7 +194,8 @@ export class Download {
     const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
     return chooseSource({
       sha256,
-      // Before the peer network is up there are no peers to coordinate with, so any node ID works.
+      // The node ID is used only to coordinate the download with peers, so an empty ID will do until the peer network
+      // has started.
       self: this.#ports.network()?.id ?? nodeId(''),
       now: clock(),
       bytes: this.#part?.bytes ?? 0,
@@ -240,8 +242,8 @@ export class Download {
     const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
     if (gives) return pieces
-    // The peer is busy sending the file to another machine. Wait briefly, because that machine will soon be able to
-    // share the file too.
+    // The peer declined, because it is busy sending the file to other machines. Wait briefly before choosing a source
+    // again. By then, those machines may have data to share too.
     await sleep(TICK_MS, undefined, { signal })
     return null
   }
@@ -272,7 +274,8 @@ export class Download {
       try {
         if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
-          // Check free space against the configured size or the size from the origin URL, because a peer could lie.
+          // Determine the file's final size for the free disk space check. Trust only the configured size or the size
+          // that the origin HTTP server reported, because a peer could report a false size.
           const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
           await this.#needSpace(Math.max(0, end - part.bytes))
         }
@@ -299,7 +302,8 @@ export class Download {
   #countReceived(from: keyof Progress['from'], bytes: number): void {
     this.#from[from] += bytes
     this.#progressAt = clock()
-    // Clear the reported problem when data arrives. Keep a checksum error, because this copy may be corrupt too.
+    // Data is arriving again, so clear the download's last error. A checksum error stays, because the new data cannot
+    // be verified until the file is complete.
     if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
   }
 
@@ -310,8 +314,8 @@ export class Download {
     const { source, trial } = transfer
     if (clock() - trial.since < MEASURE_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
-    // Also count bytes that were received but not yet written, because a slow link may deliver less than one batch of
-    // blocks per measurement interval.
+    // Measure progress as the bytes written to disk or the bytes received, whichever is more. A delta transfer writes
+    // only complete batches of blocks, so on a slow link the written bytes alone would make it look stalled.
     const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
     if (got < Math.min(STALLED_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
@@ -370,8 +374,8 @@ export class Download {
   }
 
   /**
-   * Handles a checksum mismatch by banning the peers that sent the data, or by backing off from the origin URL. No
-   * source is penalised for data that an earlier download left on disk.
+   * Handles a downloaded file with the wrong checksum. Bans the peers that sent the data, or delays the next request to
+   * the origin URL if all data came from there. Data resumed from an earlier download has no known sender to ban.
    */
   async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
@@ -380,8 +384,8 @@ export class Download {
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
-    // It is unknown which of these peers sent the corrupt data. Ban each peer for a random time, so that the bans
-    // expire separately and the next attempt uses fewer peers.
+    // If several peers sent parts of the corrupt file, the faulty peer is unknown. Ban each for a random fraction of
+    // the full ban time. The peers then return one by one, so a retry can succeed without the faulty peer.
     const share = (): number => (peers.length === 1 ? 1 : Math.random())
     for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
   }
@@ -405,7 +409,8 @@ export class Download {
   async #onDiskError(error: unknown): Promise<false> {
     this.#signal.throwIfAborted()
     const failure = diskError(error, `cannot store ${this.artefact.name}`)
-    // After an I/O error, written data may be lost. Close the file so that the next attempt hashes it again.
+    // After a disk error other than a full disk, the partial file may not contain what was written to it. Close it, so
+    // that the next attempt reopens it and recomputes its checksum from the data on disk.
     if (failure.code !== 'MUSTER_E_CONTENT_SPACE') {
       await this.#part?.close().catch(() => undefined)
       this.#part = null

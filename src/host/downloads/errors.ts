@@ -61,7 +61,10 @@ export const tooLarge = (what: string, bytes: number): ContentError =>
     'make the file smaller: leave out what can be downloaded later, such as container images',
   )
 
-/** @param hasOlder whether a connected peer runs an older release that cannot send the file */
+/**
+ * Builds the error for a file that has no download URL and that no connected machine has.
+ * @param hasOlder whether a connected peer runs an older release that cannot send the file
+ */
 export const nobodyHas = (
   artefact: { readonly name: string; readonly sha256: string },
   hasOlder = false,

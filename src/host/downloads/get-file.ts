@@ -83,11 +83,15 @@ export class FlowWindow {
   #size = WINDOW_BEGIN
   #allowed = WINDOW_BEGIN
   #got = 0
-  /** The last window update whose data has not started to arrive. It is timed to estimate the throughput. */
+  /**
+   * The throughput measurement in progress. It begins when the sender is granted more flow control credit, and ends
+   * when data beyond the previous limit (`byte`) arrives.
+   */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {
-    // The window must also cover the round trip that a window update needs to take effect.
+    // The flow control window holds this many milliseconds of data. That includes a round trip, because the sender
+    // would otherwise sit idle while it waits for the next window update.
     this.#aheadMs = QUEUE_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
   }
 

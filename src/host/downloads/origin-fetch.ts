@@ -7,7 +7,10 @@ import { OriginError, type OriginOptions, openOrigin, originContentError } from 
 /** After this many consecutive failures, this machine stops downloading so that another machine can try the URL. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
-/** The maximum Retry-After delay to wait for. During a longer pause, peers would treat the download as stalled. */
+/**
+ * The longest HTTP Retry-After delay that a running download waits for. A longer delay fails the attempt, because peers
+ * that receive the file through this machine would treat the pause as a stall.
+ */
 const RETRY_AFTER_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(

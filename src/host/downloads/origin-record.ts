@@ -13,7 +13,10 @@ const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
 const RETRY_AFTER_MAX_MS = 60 * 60_000
-/** How long a peer that forwarded a corrupt file has to report that the origin URL served that content. */
+/**
+ * After receiving a corrupt file from peers, how long to wait for a report that the file was already corrupt at its
+ * origin URL. Without such a report, the peers that sent the file are banned.
+ */
 const REPORT_WAIT_MS = 5_000
 const POLL_MS = 100
 
@@ -29,7 +32,10 @@ export class OriginRecord {
   #failures = 0
   #until: Millis = millis(0)
   #wrong: string | null = null
-  /** The peers whose checksum mismatch has already extended the backoff since this machine last tried the URL. */
+  /**
+   * The peers that reported a corrupt download from the origin URL since this machine's own last failure. A report
+   * delays this machine's next attempt, and this set ensures that each peer causes only one such delay.
+   */
   readonly #counted = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
@@ -54,7 +60,8 @@ export class OriginRecord {
     this.#wrong = wrong
     this.#counted.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
-    // After a checksum mismatch, double the backoff so that a different machine tries the origin URL next.
+    // If the origin URL served a corrupt file, wait twice as long as the peers do before retrying. Another machine,
+    // which may get an intact copy, then makes the next attempt.
     this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
   }
 
@@ -73,8 +80,8 @@ export class OriginRecord {
   }
 
   /**
-   * Returns whether a peer reports that the origin URL served a file with the unexpected checksum `found`. In that
-   * case, the peers that forwarded the file did not corrupt it.
+   * Returns whether a peer reports that its download from the origin URL had the wrong checksum `found`. If so, the
+   * file is corrupt at the origin, and the peers that passed it on are not at fault.
    */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
     for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {

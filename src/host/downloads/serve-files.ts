@@ -162,7 +162,8 @@ async function sendFile(
     for (let at = from; ; ) {
       await until(() => at < given.bytes || given.isWhole)
       if (at >= given.bytes) break
-      // If a delta transfer resumes in the middle of a block, send a short piece to reach the next block boundary.
+      // Choose how many bytes to send next. A delta transfer compares whole blocks, so if it resumes in the middle of a
+      // block, first send only the rest of that block.
       const most = !inBlocks
         ? READ_BYTES
         : at % BLOCK_BYTES === 0

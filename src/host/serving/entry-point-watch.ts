@@ -15,7 +15,8 @@ const REFRESH_MS = 30_000
 /** The consecutive probe results needed to mark the Ingress as up or down, so that the virtual IP does not flap. */
 const ROUNDS = 3
 /**
- * The failure threshold while the load balancer pod is not ready. It is higher to allow for startup and image pulls.
+ * How many consecutive failed probes mark the Ingress as down while its load balancer pod is not ready yet. The number
+ * is higher than usual, to give the pod time to pull its image and start.
  */
 const STARTING_ROUNDS = 12
 

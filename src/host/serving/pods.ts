@@ -5,7 +5,8 @@ import { conditionOf, type Pod } from '../distribution/kubernetes/schemas.ts'
 export function asWorkloadPod(pod: Pod): WorkloadPod {
   const { metadata, spec, status } = pod
   const running = status.containerStatuses.find(({ state }) => state.running)
-  // Show a termination message only for a StartError, because other termination messages are the app's own output.
+  // Find the first container that is waiting or has terminated, and its reason. Include the termination message only
+  // for a StartError, where the container runtime wrote it. In other cases it is arbitrary output of the app.
   const [stopped = status] = status.containerStatuses.flatMap(
     ({ state: { waiting, terminated: end } }) =>
       waiting ?? (end ? { reason: end.reason, message: end.reason === 'StartError' ? end.message : '' } : []),

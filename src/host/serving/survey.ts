@@ -17,7 +17,10 @@ const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).ma
 export type Target = z.infer<typeof targetSchema>
 
 const entryPointSchema = targetSchema.extend({
-  /** The port that other machines probe, because their kube-proxy would intercept traffic to the load balancer port. */
+  /**
+   * The Ingress Service's NodePort, which other machines use to probe this machine. They cannot use the load balancer
+   * port, because their own kube-proxy would intercept that traffic.
+   */
   nodePort: targetSchema.shape.port,
   /** The k3s load balancer pod on this machine, or null if there is none. `host` is null until the pod is ready. */
   balancer: z.object({ host: ipSchema.nullable() }).nullable(),
@@ -61,8 +64,8 @@ export async function surveyNode(
 ): Promise<Survey | null> {
   const node = await api.node(name)
   if (node === null) return null
-  // List pending pods before the Node's pods, so that a pod scheduled between the two requests is not missed. Ignore
-  // pending pods if an operator cordoned the Node, because they cannot be scheduled there.
+  // List the unscheduled pods first and this Node's pods second, so that a pod that is scheduled in between is not
+  // missed. Skip the unscheduled pods if someone other than muster cordoned the Node, because none can land on it.
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
   const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
   const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })

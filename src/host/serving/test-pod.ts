@@ -74,7 +74,8 @@ async function create(
   { id, image }: NonNullable<TestPodRequest>,
 ): Promise<void> {
   const [name, labels] = [`muster-check-${id}`, { [LABEL]: id }]
-  // Use a dedicated service account, because the kubelet can obtain its token and `default` may have permissions.
+  // Give the test pod a service account without permissions. A node can obtain the token of any pod that it runs, so
+  // using `default` would give the node whatever permissions that account has.
   await nullOnStatus(
     409,
     api.request('POST', `${NAMESPACE}/serviceaccounts`, { metadata: { name: ACCOUNT } }),
@@ -98,8 +99,8 @@ async function create(
     },
   })
   if (policies.length === 0) return
-  // Allow the test pod's egress explicitly. Otherwise, a default-deny NetworkPolicy would block some probes at random,
-  // because it takes effect only some time after the pod starts.
+  // The namespace has NetworkPolicies, so add one that allows the test pod's egress. A default-deny policy takes effect
+  // shortly after a pod starts, and would otherwise make the pod's network probes fail intermittently.
   const { uid } = z.object({ metadata: z.object({ uid: z.string() }) }).parse(JSON.parse(created)).metadata
   await api.request('POST', POLICIES, {
     metadata: {

@@ -83,7 +83,8 @@ export interface CoreHost {
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
   /**
-   * Starts the command of a `muster run --all` rollout on this machine. Null means that this machine's step is over.
+   * Runs this machine's part of `muster run --all`, which executes a command on every machine as a rollout. A null
+   * `order` means that this machine's rollout step is over.
    */
   orderGuardedCommand(order: GuardedCommandOrder | null): void
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
@@ -138,7 +139,9 @@ export interface CoreDriver {
   recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
-  /** Returns an identifier of the factory reset if an operator removed this node in order to reset it, or else null. */
+  /**
+   * Returns the ID of the factory reset that an operator requested when removing this node, or null if there is none.
+   */
   resetMark(): string | null
   era(): GenerationRoot | null
   stop(): Promise<void>
@@ -214,7 +217,8 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
   const first = start(crypto, clock(), given)
   const { state } = first
-  // Apply a rotated token synchronously, because the daemon opens the network next and must not use the old token.
+  // If the saved state has a rotated network token, apply it now, ahead of the asynchronous event loop. The daemon
+  // starts libp2p right after this function returns, and would otherwise use the old token.
   for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
   const queue: Event[] = []
   const asked = new Map<string, (answer: CommandAnswer) => void>()
@@ -283,7 +287,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const done = (): void => {
         wake = null
         clearTimeout(timer)
-        // After the process was suspended, let Node read the replies waiting in its sockets before timeouts expire.
+        // Waking up late means that this process was stalled, so peers' replies may be waiting unread in its sockets.
+        // Let Node process I/O first. Otherwise the state machine would time out peers that did reply.
         if (clock() - at < LATE_MS) resolve()
         else setImmediate(resolve)
       }
@@ -511,8 +516,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 }
 
 /**
- * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2). The
- * driver serves the status and refuses commands.
+ * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2 of
+ * docs/protocol.md). The driver serves the status and refuses commands.
  */
 export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), given)

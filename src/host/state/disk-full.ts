@@ -40,7 +40,10 @@ export const refusalWhileDiskFull = ({
   hint: `${hint}; or run the command on another server`,
 })
 
-/** Removes the queued event that `newer` supersedes, so that the queue stays bounded while the disk is full. */
+/**
+ * Removes the queued event that `newer` makes obsolete. The state machine processes no events while the disk is full,
+ * so its queue would otherwise grow without limit.
+ */
 export function dropSuperseded(queue: Event[], newer: Event): void {
   const subject = subjectOf(newer)
   const at = subject === null ? -1 : queue.findIndex((each) => subjectOf(each) === subject)

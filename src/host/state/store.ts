@@ -1,8 +1,8 @@
 /**
- * Stores a node's consensus state, including its promises and votes (rule 2), in one file. A save counts only after
- * fsync, and core-driver.ts retries failed saves.
- * An unreadable state is never replaced by an older copy, because the node could then vote twice in the same term.
- * `state` is created before `identity`, so a directory that has only `identity` has lost its state.
+ * Stores a node's consensus state, including its promises and votes (rule 2 of docs/protocol.md), in one file. A save
+ * counts only after fsync, and core-driver.ts retries failed saves. An unreadable state is never replaced by an older
+ * copy, because the node could then vote twice in the same term. `state` is created before `identity`, so a directory
+ * that has only `identity` has lost its state.
  */
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'

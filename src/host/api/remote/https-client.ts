@@ -43,8 +43,8 @@ const UNKNOWN_KEY = 401
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
 /**
- * The client's connection rate, which is just below the server's limit. The burst is half of the server's burst limit,
- * so that two CLI commands can run at once.
+ * The rate limit for opening connections to the remote API. It is just below the server's limit per client IP. The
+ * burst size (next constant) is half of the server's, so that two CLI commands can run at once.
  */
 const CONNECTIONS_PER_SECOND = 30
 const CONNECTIONS_BURST = 128
@@ -224,8 +224,8 @@ function connectTls(
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
-      // Reject a TLS key that belongs to no member. At the cluster's virtual IP, do not warn of an attack, because
-      // another site's cluster may simply use the same private IP.
+      // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except
+      // when the address is the cluster's virtual IP: another site's cluster may simply use the same private IP.
       if (!isMember(id))
         return fail(
           `identifies itself as ${id}, which is not a known member`,

@@ -41,8 +41,8 @@ export function possibleBuckets(address: string): BucketAddress[] {
   const isPathOnly = aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
   const inHost =
     !isPathOnly && LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []
-  // If the URL has no path, take the bucket from a host name of the form BUCKET.REGION.DOMAIN. A shorter host name is
-  // probably an endpoint without a bucket.
+  // If the S3 URL has no path, the bucket can only be in the host name, as in `bucket.region.example.com`. A host name
+  // with fewer than four labels is assumed to contain no bucket.
   if (bucket === undefined) return domain.length > 2 ? inHost : []
   const byPath = at(hostname, bucket, below, false)
   return [byPath, ...(!isPathOnly && LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []), ...inHost]

@@ -78,7 +78,7 @@ export class BlockIndex {
         await using file = await open(path, 'r')
         await read(file, (i + 1) * FILE_BLOCKS)
       } catch {
-        // Skip an unreadable file. Its blocks are requested from the sender instead.
+        // Skip a local image file that cannot be read. The blocks that it would have supplied are downloaded instead.
       }
     }
   }

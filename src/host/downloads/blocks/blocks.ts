@@ -42,7 +42,9 @@ export async function idsOf(piece: Uint8Array): Promise<Buffer> {
   return Buffer.concat(ids)
 }
 
-/** Concatenates the blocks that the receiver marked as missing in the bitmap `lacks`. */
+/**
+ * Concatenates the blocks of an image piece that the downloading peer needs. The bitmap `lacks` has one bit per block.
+ */
 export const lackingIn = (piece: Uint8Array, lacks: Uint8Array): Buffer =>
   Buffer.concat(blocksOf(piece).filter((_, i) => ((lacks[i >> 3] ?? 0) >> (i & 7)) & 1))
 

@@ -24,7 +24,8 @@ import { runNetworkTool } from './network-tools.ts'
 const PRIORITY = 5_100
 const REPAIR_INTERVAL_MS = 60_000
 /**
- * Retries slow down only after this many failed route repairs, because one failure may be a race with another program.
+ * A missing kernel route is restored at once until this many consecutive attempts have failed, and after that only
+ * periodically. A single failure may just be a race with another program that edits routes.
  */
 const FAILED_REPAIRS_MAX = 3
 const ANY_PORT = 9
@@ -48,7 +49,9 @@ export class KernelRoutes {
     this.#ports = ports
   }
 
-  /** Checks the routes and repairs them if needed. Failed repairs are tolerated, as most routes are optional. */
+  /**
+   * Restores the kernel routes to the mesh and Service ranges if they are missing. A failed repair is retried later.
+   */
   async reconcile(order: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextAt
@@ -67,7 +70,8 @@ export class KernelRoutes {
 
   async #repair({ cidr, address }: MeshOrder): Promise<void> {
     const { interfaceName, services, podsBypassMesh, log } = this.#ports
-    // The kernel adds the mesh range's route with the address, but another program may have removed the route.
+    // Add the routes to the mesh and Service ranges, then ask which interface mesh traffic would use. The kernel
+    // creates the mesh route when the interface gets its address, but another program may have deleted that route.
     const text = [
       `route add ${networkOf(cidr)} dev ${interfaceName} scope link src ${address} protocol kernel\n`,
       serviceRoutes(interfaceName, services()),
@@ -81,8 +85,8 @@ export class KernelRoutes {
     // Older versions of `ip rule` do not support the `protocol` argument.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
     const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
-    // Log the route conflict only when the policy rule is first added. A conflict that remains despite the rule is in
-    // the main routing table, and `muster status` reports it.
+    // Another interface was capturing mesh traffic. Warn only when the policy rule that overrides its route is new, to
+    // avoid a warning on every check. If the rule does not help, `muster status` reports the conflict.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
@@ -132,8 +136,8 @@ export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'
     const [route] = routeGetSchema.parse(JSON.parse((await lookup).stdout.trim().split('\n').at(-1) ?? ''))
     return route?.type === 'local' ? null : (route?.dev ?? null)
   } catch (error) {
-    // The lookup fails with "Permission denied" if a `prohibit` route covers the mesh range. Some VPNs install one
-    // while disconnected. Other failures, such as a timeout, say nothing about the routes.
+    // `ip route get` fails with "Permission denied" if a `prohibit` route covers the mesh range. Some VPNs install such
+    // a route while disconnected. Other failures, such as a timeout, say nothing about the routes.
     return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }

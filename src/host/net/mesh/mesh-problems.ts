@@ -67,7 +67,8 @@ export function deniedByPolicy(
   error: string,
   { module, logCommand }: PolicyDenial,
 ): MeshError {
-  // If AppArmor denies `wg show`, the likely cause is wireguard-go's control socket, which the profile does not allow.
+  // A denied `wg show INTERFACE` gets its own hint. The likely cause is that the interface uses wireguard-go, whose
+  // control socket AppArmor does not let `wg` open.
   const name = /^wg show (\S+)/.exec(command)?.[1]
   const fix =
     module === 'AppArmor' && name !== undefined

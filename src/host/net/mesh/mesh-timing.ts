@@ -55,7 +55,9 @@ export const MTU_MIN = 1_280
 
 /** The size of a TCP tunnel's send queue (0.1 s at 20 Mbit/s). On overflow the oldest datagrams are dropped. */
 export const QUEUE_BYTES_MAX = 256 * 1024
-/** The maximum size of one write to a tunnel. It fits in the 64 KiB frames of Noise and yamux. */
+/**
+ * The maximum size of one write to a TCP tunnel, chosen to fit in one 64 KiB frame of libp2p's Noise and yamux layers.
+ */
 export const PIECE_BYTES = 60 * 1024
 /** How long a TCP tunnel batches datagrams before writing them, because each write has a high fixed CPU cost. */
 export const WRITE_BATCH_MS = 2
@@ -80,8 +82,8 @@ export const UDP_PING_MS = 500
 /** After this many missed pings through the UDP relay, datagrams fall back to the TCP stream. */
 export const UDP_MISSED_MAX = 4
 /**
- * UDP to a relay counts as blocked after this many unanswered initial pings. The number is high, because the peer can
- * answer only after it has registered with the relay too.
+ * How many pings are sent to a peer through a UDP relay before UDP counts as blocked. The number is high, because pings
+ * are lost until the peer has registered with the same relay.
  */
 export const UDP_TRIES = 12
 export const UDP_RELAY_MS = 3_000
@@ -98,7 +100,10 @@ export const PUNCH_LISTENS = 4
 export const PUNCH_LISTEN_MS = 40
 /** The timeout for one side's step in hole punching. It allows for a round trip and several `wg` calls under load. */
 export const PUNCH_STEP_MS = 2_000
-/** How long to wait after successful hole punching for datagrams still in the tunnel to drain. */
+/**
+ * After hole punching has opened a direct path, datagrams that still arrive through the TCP tunnel are discarded for
+ * this long. They would make WireGuard switch the peer's endpoint back to the tunnel.
+ */
 export const PUNCH_SETTLE_MS = 500
 /** The minimum interval between hole punching attempts with one peer, because each attempt runs `wg` about 14 times. */
 export const PUNCH_INTERVAL_MIN_MS = 1_000
@@ -110,8 +115,8 @@ export const PUNCH_MIN_MS = 1_000
 export const PUNCH_MAX_MS = 600_000
 
 /**
- * How often WireGuard's byte counters are polled while sent data gets no reply. The interval is short, because a dead
- * path is visible only while applications keep sending, and TCP soon backs off.
+ * How often WireGuard's byte counters are polled while sent data gets no reply. A dead path shows as a growing sent
+ * counter with a constant received counter. Polls must be frequent to see that, because TCP senders soon back off.
  */
 export const POLL_BUSY_MS = 1_000
 /**

@@ -10,7 +10,10 @@ import type { WireguardPeer } from './wg.ts'
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
 const UNANSWERED_MS = 2 * POLL_BUSY_MS
-/** The timeout for unanswered data doubles each time a working path is wrongly suspected, up to this many times. */
+/**
+ * A direct path counts as unresponsive when sent data gets no reply within a timeout. Each false alarm doubles that
+ * timeout, up to this many times.
+ */
 const DOUBLINGS_MAX = 3
 /** A direct path's failure count is reset after this many consecutive polls with received data. */
 const HEALTHY_POLLS = 2
@@ -43,7 +46,8 @@ export function nextPathHealth(
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // The data may have been sent just before this poll, so add at most POLL_BUSY_MS to the time without a reply.
+  // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
+  // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
   // Reset the hole punching backoff after an address change, or once the direct path works again.

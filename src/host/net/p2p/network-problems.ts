@@ -35,7 +35,10 @@ export interface ExpectedMachines {
 
 interface NetworkProblemsOptions {
   readonly addresses: () => Multiaddr[]
-  /** Returns a label for each network interface, to detect an address moving from a physical interface to a bridge. */
+  /**
+   * Returns strings that identify the current network interfaces. Comparing them reveals changes that leave the IP
+   * addresses the same, such as an address moving from a physical interface to a bridge.
+   */
   readonly labels: () => readonly string[]
   readonly multicast: MdnsDiscovery | null
   readonly redial: Pick<Redial, 'failing'>
@@ -58,7 +61,8 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
     const interfaces = JSON.stringify([hostname(), networkInterfaces(), multicast?.error()?.message])
-    // Stop early if the interfaces are unchanged, because computing the addresses costs ten times as much.
+    // Recompute this machine's advertised addresses only if its network interfaces changed or a full check is due.
+    // Recomputing costs ten times as much CPU time as comparing the interfaces.
     if (!isForced && interfaces === seen && now - seenAt < FULL_CHECK_MS) return
     seen = interfaces
     seenAt = now
@@ -67,7 +71,8 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
     const text = [...names, ...own.map(String).sort()].join()
     if (text !== reported) onAddresses(own)
     reported = text
-    // Ignore virtual interfaces: Docker's bridge address appears and disappears with its containers.
+    // Ignore virtual interfaces when deciding whether this machine has moved to another network. Docker's bridge
+    // address, for example, appears and disappears as containers start and stop.
     const inner = addressesOn(isVirtualInterface)
     const outer = own.filter((address) => !inner.has(ipOf(address) ?? ''))
     const before = networkKey
@@ -94,7 +99,8 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
 
   return {
-    // Report interface problems only after a grace period, because DHCP may take several seconds.
+    // Report a missing or unusable network interface only after a grace period, because the interface may still be
+    // waiting for its DHCP address.
     all: () => [
       ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
       ...peerProblems(redial.failing(), cluster),

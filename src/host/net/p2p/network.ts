@@ -87,7 +87,7 @@ export interface Network {
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
   /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */
   suspect(peer: NodeId | null): void
-  /** Dials addresses from an untrusted source. Returns whether a machine of this network answered. */
+  /** Dials addresses from an untrusted source. Returns whether a machine with our network token answered. */
   dialUnverified(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
   setRevoked(peers: readonly NodeId[]): void
   /** Switches to the keys of a rotated token, and disconnects non-members that use an old key. */

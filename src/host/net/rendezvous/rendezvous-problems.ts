@@ -4,7 +4,7 @@ import type { RendezvousStatus, VisitResult } from './dht-visit.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
 export interface VisitOutcome extends VisitResult {
-  /** How many of the discovered machines were reached and belong to this network. */
+  /** How many of the machines found through the rendezvous servers were reached and have our network token. */
   readonly met: number
 }
 
@@ -33,7 +33,8 @@ export function rendezvousProblems(
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
-  // Do not mention unreachable DHT entries, because they may be stale entries of machines that are already connected.
+  // The message omits DHT entries whose addresses could not be reached. They may be old addresses of machines that are
+  // already connected, so they do not prove that more machines exist.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'

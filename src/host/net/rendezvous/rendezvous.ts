@@ -57,7 +57,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   >
   readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
   readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
-  /** Returns the cluster status. A machine that knows a leader has found its cluster and can stop searching. */
+  /** Returns the cluster status. Once it names a leader, the rendezvous client stops searching for the cluster. */
   readonly status: () => {
     readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
     readonly nodes: readonly Pick<StatusDocument['nodes'][number], 'id' | 'alive'>[]
@@ -112,8 +112,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
     await sleep(HEAD_START_MS, null, { signal })
-    // Look for peers through the rendezvous relay only until the cluster is found. After that, the cluster supplies the
-    // peers' addresses, and new machines connect on their own.
+    // Connect to the machines that the rendezvous servers list only while this machine has not found its cluster. After
+    // that, it learns peer addresses from the cluster, and new machines dial it themselves.
     return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
   }
 
@@ -159,14 +159,16 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   return {
     problems: () => {
-      // Stop warning that discovered machines are unreachable once a new peer has connected or the cluster is found.
+      // Warnings that the last rendezvous lookup reached no other machine are outdated if this machine has since found
+      // its cluster or gained a peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {
       ending.abort()
-      // Close the sessions without waiting for the lookup loop, because closing them ends the loop's pending requests.
+      // Close the rendezvous sessions while waiting for the background loops (`running`) to end. The loops may be
+      // blocked on a request to a server, and closing the session cancels that request.
       await Promise.all([running, rooms.stop()])
     },
   }

@@ -14,7 +14,10 @@ export const UNREACHED_MAX_MS = 30_000
  * How long the leader or a peer must be missing to trigger a rendezvous lookup. It outlasts a normal leader election.
  */
 export const LOST_MS = 15_000
-/** Limits the extra rendezvous lookups that a missing member triggers, because the member may simply be powered off. */
+/**
+ * The rate limit for republishing this machine's addresses ahead of schedule. Losing a peer triggers republishing in
+ * case our public IP has changed, but usually the peer was just powered off.
+ */
 const EARLY_PER_SECOND = 1 / 600
 const EARLY_AT_ONCE = 3
 
@@ -31,7 +34,10 @@ export class VisitSchedule {
   #isPublished = false
   #isReached = true
   readonly #callers = new Set<string>()
-  /** When a peer that used to dial this machine became unreachable. This may mean that our public IP has changed. */
+  /**
+   * When a peer that had dialled this machine became unreachable, or null. The peer may be unable to reconnect because
+   * our public IP has changed, so a long absence makes this machine republish its addresses.
+   */
   #missedSince: number | null = null
   readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
   #mustRepublish = false

@@ -62,7 +62,8 @@ export class HeldAddress {
     if (error !== null) return { kind: 'failed', error }
     this.#placed = { address, card }
     this.#log('info', 'address.set', { address, card })
-    // Do not announce the virtual IP if the lease has expired meanwhile, because another server may hold it now.
+    // If this server's lease on the virtual IP expired while `ip` was running, send no ARP announcement, because
+    // another server may hold the address now.
     if (performance.now() >= until) return { kind: 'set', isLate: true }
     this.announce()
     this.#endAnnouncements()

@@ -29,7 +29,10 @@ const APPS_MS = 20_000
 export const APPS_MAX = 1_000
 /** The maximum number of machines polled per round. Machines with the oldest reports go first. */
 const ASKED_MAX = 32
-/** How long a machine's health report stays valid. This is scaled up if polling all machines takes several rounds. */
+/**
+ * How long a machine's health report stays valid. A large cluster is polled in batches, and this time is then
+ * multiplied by the number of batches.
+ */
 const OLD_MS = 60_000
 
 const share = z.number().min(0).max(1)

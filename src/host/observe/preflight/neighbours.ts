@@ -11,7 +11,10 @@ export const FORGET_MS = 30_000
 interface Neighbour {
   word: NeighbourReport
   aheadMs: number
-  /** The monotonic time when clock skew was first seen, or null. Brief skew after a boot is not reported. */
+  /**
+   * The monotonic time since which this peer's clock has differed too much from ours, or null. It is used to report
+   * only lasting skew, because clocks are often wrong just after a boot.
+   */
   apartSince: number | null
   heardAt: number
 }

@@ -36,8 +36,9 @@ import { Neighbours } from './neighbours.ts'
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
 /**
- * The idle timeout after which a WireGuard tunnel counts as down. On a working tunnel, WireGuard answers a probe with a
- * keepalive within 10 s, even if a firewall then drops the probe.
+ * The WireGuard tunnel to a peer counts as down if nothing was received for this long while we probe the peer. A
+ * working tunnel is never silent for so long: WireGuard acknowledges data with a keepalive within 10 s, even if the
+ * peer's firewall drops the decrypted probe.
  */
 const TUNNEL_IDLE_MS = 30_000
 /** Each round probes up to this many peers, plus up to this many peers that have known problems. */
@@ -48,7 +49,10 @@ const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
 const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
-/** A placeholder problem code that delays cluster bootstrap while new routes are checked for IP range overlaps. */
+/**
+ * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
+ * ranges. Reporting a problem keeps the cluster from forming before the result is known.
+ */
 const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
@@ -64,7 +68,10 @@ export interface PreflightOptions {
 
 export interface Preflight {
   problems(): HostProblem[]
-  /** Registers a new peer. Call this before the state machine learns of the peer and may form a cluster with it. */
+  /**
+   * Registers a newly connected peer, and rechecks the local routes for IP range overlaps. Call this before the core
+   * state machine learns of the peer, because it could otherwise form a cluster despite an overlap.
+   */
   connected(peer: NodeId, addresses: readonly string[]): void
   join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
   stop(): Promise<void>
@@ -137,8 +144,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
     const address = addresses.get(peer)
-    // Probe the peer's UDP port only while WireGuard has not bound it. Probe only peers on the LAN, because a port
-    // behind NAT is unreachable until the mesh has punched a hole.
+    // The firewall probe expects "port unreachable" from the peer's WireGuard port, so it works only while that port is
+    // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
     const tried = (path: NeighbourPath, arrives: boolean): void =>
       neighbours.tried(peer, path, arrives, performance.now())
@@ -178,7 +185,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
-      // Repeat only after a failure, because the checks briefly bind ports that a starting service may need.
+      // Rerun this machine's preflight checks only if they found a problem last time. The checks briefly bind ports,
+      // which could make a service that is just starting fail.
       if (own.length > 0) await recheck()
       await checkNewRoutes()
       const peers = network.connected()
@@ -216,7 +224,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const report = await readReport(stream)
           recordReport(from, report)
           await sendReport(stream, reportFor(from))
-          // Probe the peer that sent the report. A machine that is ready sends no routine probes of its own.
+          // Test our connectivity to the peer that sent this preflight report. A machine stops its periodic probes once
+          // it is ready, so it would otherwise never test the path to a peer that joins later.
           await probePaths(from, report)
         }
         answer().catch((error: unknown) =>

@@ -124,8 +124,8 @@ export class HolePunching {
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // Do not check for direct packets in the first round of hole punching. WireGuard may still show an old direct
-    // endpoint then, which would be mistaken for success.
+    // Check whether a hole punching probe from the peer has arrived, which shows as a direct endpoint in WireGuard.
+    // Skip the check in the first turn, when such an endpoint can only be left over from earlier.
     const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard
@@ -180,7 +180,8 @@ export class HolePunching {
   }
 
   #enqueue(step: () => Promise<void>): void {
-    // A failed step ends this hole punching attempt without an error, because mesh.ts already reports `wg` failures.
+    // Queue one step of hole punching. If the step throws, abandon the attempt without logging the error, because the
+    // mesh controller (mesh.ts) already reports failures of `wg`.
     this.#steps += 1
     void this.#queue.run(async () => {
       try {

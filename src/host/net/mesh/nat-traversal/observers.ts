@@ -6,7 +6,9 @@ import type { NodeId } from '../../../../core/base/ids.ts'
  * and more peers are asked in case some cannot answer.
  */
 const ASKED = 4
-/** After an address change, peers are asked for our public endpoint in this many consecutive rounds (one minute). */
+/**
+ * After an address change, this machine asks peers for its public endpoint this many times in a row (for one minute).
+ */
 const EAGER_ROUNDS = 20
 /**
  * In steady state, peers are asked for our public endpoint once in this many rounds (five minutes) to detect router or
@@ -61,8 +63,8 @@ export class Observers {
   }
 
   /**
-   * Picks directly reachable peers that have not yet reported this machine's endpoint. This covers paths that come up
-   * after the initial queries, for example because a machine had to wait for approval.
+   * Picks peers to ask for this machine's public endpoint: those with a direct mesh path that have not reported it yet.
+   * Such a path may come up long after the queries at startup, for example if a machine awaited approval to join.
    */
   #late(direct: readonly NodeId[]): readonly NodeId[] {
     const triesOf = (peer: NodeId): number => this.#tries.get(peer) ?? 0

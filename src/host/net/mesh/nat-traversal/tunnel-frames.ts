@@ -10,7 +10,7 @@ const LENGTH_BYTES = 2
 const DATAGRAM_MIN = 32
 
 export type TunnelMessage =
-  /** Asks the peer to start hole punching, which only the machine with the smaller ID may do. */
+  /** Asks the peer to start hole punching. Of two machines, only the one with the smaller node ID may start it. */
   | { readonly kind: 'please' }
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
   | { readonly kind: 'over'; readonly direct: boolean }

@@ -9,8 +9,8 @@ import { remoteIp } from './strangers.ts'
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
 const REVOKED_GRACE_MS = 500
 /**
- * If a new connection closes within this time, the peer is assumed to have rejected it. Duplicate connections are
- * closed later than this (CLOSE_AFTER_MS in connections.ts), so they do not count as rejections.
+ * If a new connection closes within this time, the peer is assumed to have rejected this machine's token. Keep the
+ * value below CLOSE_AFTER_MS in connections.ts, or closing a duplicate connection would look like a rejection.
  */
 const REJECTED_WITHIN_MS = 400
 
@@ -29,7 +29,8 @@ export function startAccessRevocation(
   const timers = new Set<NodeJS.Timeout>()
   swarm.addEventListener('connection:open', ({ detail }) => strangers.admitted(detail))
   swarm.addEventListener('connection:close', ({ detail }) => {
-    // Detect that a peer rejected this machine. The only sign is a connection that closes right after it opened.
+    // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
+    // closes right after it opened.
     const { open, close = Date.now() } = detail.timeline
     const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
     if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())

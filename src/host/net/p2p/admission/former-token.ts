@@ -35,8 +35,8 @@ export class FormerTokenDetector {
   }
 
   /**
-   * Reports recent connections that were rejected for an old token, by this machine or by a peer. Rejections by the IPs
-   * in `connected` are ignored.
+   * Returns warnings about outdated network tokens: for peers that this machine recently rejected, and for peers that
+   * rejected this machine. A peer's rejection is ignored if its IP is in `connected`, since it now accepts us.
    */
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []

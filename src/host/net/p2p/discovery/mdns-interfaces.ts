@@ -27,8 +27,8 @@ export const ipv6Interfaces = (
   interfaces: Interfaces = networkInterfaces(),
 ): string[] =>
   Object.entries(interfaces).flatMap(([name, list = []]) => {
-    // Recognise the mesh interface by its IPv4 address and skip it. With wireguard-go it has an IPv6 link-local
-    // address, and would otherwise pass for a LAN interface.
+    // Skip the mesh interface, which is recognised by having only cluster-internal IPv4 addresses. With wireguard-go it
+    // also has an IPv6 link-local address, so it would otherwise be used for IPv6 mDNS.
     const four = list.filter(({ family }) => family === 'IPv4')
     if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address))))
       return []

@@ -12,7 +12,8 @@ export function multicastProblem(
   listening: readonly string[],
   interfaces: Interfaces = networkInterfaces(),
 ): HostProblem | null {
-  // Node's `networkInterfaces()` omits interfaces whose link is down.
+  // List the addresses through which mDNS could reach the LAN. The link state needs no check, because Node's
+  // `networkInterfaces()` omits interfaces whose link is down.
   const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
     isVirtualInterface(name) || name === MESH_INTERFACE ? [] : list.filter(({ internal }) => !internal),
   )

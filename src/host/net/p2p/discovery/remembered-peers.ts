@@ -10,7 +10,8 @@ const FILE = 'peers.json'
 /** How often peer addresses are saved. Addresses that are lost in a crash are learned again from other peers. */
 const WRITE_MS = 60_000
 /**
- * Peer addresses are first saved after this short delay, because a daemon that restarts without them may find no peers.
+ * The delay from startup until peer addresses are first saved to disk. It is short, so that a daemon that restarts soon
+ * afterwards can already use the saved addresses to find its peers.
  */
 const FIRST_WRITE_MS = 5_000
 
@@ -34,7 +35,7 @@ export function keepPeersFile(directory: string, known: () => readonly KnownPeer
       await writeDurably(join(directory, FILE), text)
       written = text
     } catch {
-      // Ignore write errors: the state store already reports disk problems.
+      // Ignore a failure to save the peer addresses. A disk problem is reported when the node's state file is saved.
     }
   }
   const first = setTimeout(() => void write(), FIRST_WRITE_MS)

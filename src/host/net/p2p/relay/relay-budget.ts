@@ -7,7 +7,10 @@ export const RELAYED_MAX = 256
 /** The CPU time per second that relaying may use. The rest is reserved for this machine's heartbeats and consensus. */
 const WORK_MS_PER_SECOND = 500
 const WORK_MS_AT_ONCE = 50
-/** The measured CPU time of a send is doubled, because receiving costs as much but cannot be measured. */
+/**
+ * The total CPU cost of relaying data, as a multiple of the time measured for sending it. Receiving the data costs
+ * about as much as sending it, but cannot be measured.
+ */
 const WORK_PER_SENDING = 2
 /** The relay bandwidth guaranteed to each pair of machines, so that their heartbeats do not wait behind downloads. */
 const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
