@@ -23,8 +23,8 @@ export interface DeliveryTimings {
   readonly beginMs: number
   readonly pollMs: number
   /**
-   * How long a member waits for the leader to deliver an event before taking over. Without a leader, `othersMs`
-   * applies.
+   * How long a member waits for the leader to send an event to the webhook, before the member sends the event itself.
+   * If the cluster has no leader, the member waits for `othersMs` instead.
    */
   readonly leaderMs: number
   readonly othersMs: number
@@ -92,7 +92,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   let failures = 0
   let retryAt = 0
   let why = ''
-  // The jitter keeps the members from all sending at once.
+  // Each member adds a random delay, so that the members do not all send the same event to the webhook at once.
   const jitterMs = Math.random() * timings.othersMs
 
   const checkStatus = async (): Promise<void> => {

@@ -52,11 +52,12 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
-      // Report running apps that are at risk of an outage only on request, because older callers would treat those apps
-      // as down. @until 15
+      // The outage list also has entries for apps that are only at risk (`isRisk`). Return those entries only if the
+      // caller asks for them, because older releases would report those apps as down. @until 15
       handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
-    // Only servers watch apps. App names are omitted, because the metrics need no authentication.
+    // Export the number of app outages, which only servers track. App names are omitted, because the metrics endpoint
+    // has no authentication.
     metrics() {
       if (status().self.role !== 'server') return []
       const open = watch.outages().filter(({ up, isRisk }) => up === null && !isRisk)

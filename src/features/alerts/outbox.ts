@@ -44,7 +44,10 @@ export interface ClusterEventOutbox {
   readonly outages: readonly Outage[]
   readonly entries: readonly OutboxEntry[]
   readonly lost: number
-  /** Appends events. A false alarm and its resolution are both dropped, unless the alarm was already delivered. */
+  /**
+   * Queues events for the webhook. If an undelivered alert turns out to be a false alarm, neither the alert nor its
+   * "resolved" event is kept.
+   */
   add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
@@ -52,7 +55,7 @@ export interface ClusterEventOutbox {
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
   let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
-  /** Write errors are ignored, because a failing disk is reported elsewhere. */
+  /** Saves the event queue to disk. Write errors are ignored, because muster reports a failing disk separately. */
   const save = async (next: Content): Promise<void> => {
     content = next
     await writeDurably(path, JSON.stringify(next)).catch(() => undefined)

@@ -40,9 +40,15 @@ const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
 /** The delay after which an unapplied manifest is checked less often, because each check can take many API requests. */
 const SLOW_AFTER_MS = 2 * 60_000
 const SLOW_CHECK_MS = 15_000
-/** The timeout after which a pending manifest is reported as refused. It lets admission webhooks start first. */
+/**
+ * How long a manifest may stay pending before it is reported as refused. The timeout is long, because the manifest may
+ * be waiting for an admission webhook that is still starting.
+ */
 const PENDING_MAX_MS = 10 * 60_000
-/** The minimum interval between forced retries of a manifest. It leaves k0s time to finish its own ten attempts. */
+/**
+ * The minimum interval between updates of a manifest file's mtime, which make k3s or k0s apply the file again. k0s
+ * makes ten attempts after each update, and needs this time to finish them.
+ */
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
@@ -111,7 +117,10 @@ export class ReadBack {
     return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, known)
   }
 
-  /** Marks an app as pending until it is reapplied. A refused app is left alone, because it is retried anyway. */
+  /**
+   * Requests that an app's manifest is applied again, and marks the app as pending. This does nothing if Kubernetes has
+   * rejected the manifest, because rejected manifests are retried automatically.
+   */
   applyAgain({ name, sha256 }: PlannedManifest): void {
     const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
     if (app === undefined || app.verdict.state === 'refused') return
@@ -191,7 +200,7 @@ export class ReadBack {
       },
       touch,
     })
-    // A reapply was requested during this check, so the result is stale.
+    // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
     if (app.isWantedAgain) return
     if (found.kind === 'applied') {
       app.verdict = { state: 'applied', reason: null }

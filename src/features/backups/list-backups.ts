@@ -19,8 +19,8 @@ export interface BackupListing {
 const LIST_MS = 10_000
 
 /**
- * Merges the backup lists of all sources. Servers in `forbidden`, which agents may not query, are reported as
- * unavailable.
+ * Merges the backup lists of all sources.
+ * @param forbidden servers that this machine may not query because it is an agent; they are listed as unavailable
  */
 export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],

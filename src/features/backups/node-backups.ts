@@ -12,8 +12,9 @@ interface Restoring {
 }
 
 /**
- * Checks that the backup of a restore is still unpacked here, because unpacked backups are deleted after an hour. If
- * the command lists no manifests, as from a script or an older release, the backup's manifests are added.
+ * Validates and completes a restore command. The backup must already be unpacked on this machine, where it is kept for
+ * only an hour. If the command lists no manifests (scripts and older releases omit them), the backup's manifests are
+ * added.
  * @returns the command to send, or a refusal
  */
 export async function prepareRestore(
@@ -22,7 +23,8 @@ export async function prepareRestore(
   backups: Pick<Backups, 'hold'>,
 ): Promise<Command | CommandAnswer> {
   if (command.verb !== 'restore' || self === undefined) return command
-  // Refuse to restore on another server: if the backup were not unpacked there, the restore would wait forever.
+  // Accept only a restore that targets this server. This server cannot check that another server has unpacked the
+  // backup, and without an unpacked backup the restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
     return no('this machine cannot check whether another server has unpacked the backup', hint)

@@ -4,7 +4,10 @@ import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 
-/** The fields of an AWS SDK error. Errors are matched by shape, because `instanceof` fails across separate bundles. */
+/**
+ * The fields of an AWS SDK error. The SDK is loaded from a separate JavaScript bundle, so its errors are recognized by
+ * these fields instead of with `instanceof`.
+ */
 interface Refusal extends Error {
   readonly Region?: string
   readonly Endpoint?: string

@@ -19,9 +19,9 @@ export interface Incompatibility {
 }
 
 /**
- * Returns why a bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the configured
- * files, or the machines would wait for them forever. Once the cluster exists, a bundle may contain other files for a
- * later upgrade.
+ * Returns why an offline bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the
+ * files that the configuration names, because the machines cannot start without them. Afterwards, different versions
+ * are accepted, because they may be meant for an upgrade.
  */
 export function findIncompatibility(
   manifest: BundleManifest,

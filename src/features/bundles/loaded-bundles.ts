@@ -54,7 +54,10 @@ export function startBundles(options: BundlesOptions): Bundles {
   const memory = join(stateDirectory, 'bundles.json')
   let kept: readonly BundleManifest[] = readJsonFile(memory, keptSchema) ?? []
   const loads = new SerialQueue()
-  /** The files that `get` has fetched. They are retained until the daemon stops, so that the user can copy them. */
+  /**
+   * The files requested with `muster bundle fetch`. They are exempt from garbage collection until the daemon stops, so
+   * that the CLI can copy them out of the content store.
+   */
   const got = new Set<string>()
   /** The bundle that is being loaded. Its files must not be garbage-collected in the meantime. */
   let arriving: BundleManifest | null = null

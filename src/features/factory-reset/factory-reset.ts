@@ -1,10 +1,12 @@
 /**
- * Runs the steps of `muster node reset` on the machine that is erased.
+ * Runs the steps of `muster node reset` on the machine that is erased:
  *
- *     prepared ──the plan says it has left, for this reset──▶ ordered ──reboot──▶ erased, and a new machine
+ * 1. The command sends the machine a random reset ID (`mark`). This must happen first, because a removed machine
+ *    can no longer be called.
+ * 2. The command removes the machine from the cluster, and records the same ID in the plan.
+ * 3. The machine finds that ID in the plan, schedules the erase, and reboots as a new machine.
  *
- * A removed machine cannot be called, so the command first gives it a random mark, and then puts that mark into the
- * removal. No other removal erases anything (rule 8), and a machine is never erased while it is still a voter.
+ * A removal without the ID erases nothing (rule 8 of docs/protocol.md), and a voting server is never erased.
  */
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -31,7 +33,7 @@ const RETRY_MS = 60_000
 
 const noteSchema = z.object({
   mark: resetMarkSchema,
-  /** The ID of the boot in which the erase was scheduled, or null if it is only prepared. */
+  /** The kernel's boot ID at the time the disk erase was scheduled, or null if the erase is not scheduled yet. */
   orderedIn: z.string().nullable(),
 })
 type Note = z.infer<typeof noteSchema>
@@ -113,7 +115,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       await withdraw(erasing)
       throw new Error('the machine has rebooted, but its data was not erased')
     }
-    // A removed machine may already have deleted the current token, so fall back to the rejoin settings saved earlier.
+    // Get the configuration with which the machine rejoins after its factory reset. Fall back to the copy on disk,
+    // because the machine may have deleted its network token when it was removed from the cluster.
     const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
@@ -124,8 +127,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   }
 
   /**
-   * Whether the cleanup at startup is done. A Kairos reset or an interrupted reset can leave behind the file that
-   * schedules an erase, and that file must be deleted.
+   * False until the daemon has deleted any stale marker file that requests a disk erase. A Kairos reset or an
+   * interrupted factory reset can leave that file behind.
    */
   let isTidy = note !== null || way === null
   const reconcileOnce = (): Promise<void> =>

@@ -42,8 +42,8 @@ export function resetHandlers(
 ): PeerCallHandler[] {
   const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
     if (from !== self) {
-      // Only servers may request a reset (rule 9). The role is checked in this handler so that the caller gets an error
-      // message, which the generic `isForServers` option would not send.
+      // Only servers may request a factory reset (rule 9 of docs/protocol.md). The RPC layer could enforce this with
+      // `isForServers`, but would reject the caller without an explanation.
       if (!members().some(({ id, role }) => id === from && role === 'server'))
         return {
           ok: false,

@@ -123,7 +123,8 @@ class LeaderTerm {
 
   async #reconcileWhileLeading(api: KubernetesApi): Promise<void> {
     while (!this.#signal.aborted && leadsControlPlane(this.#options)) {
-      // Read the cluster state once for all resources, because most are finished and need only one step.
+      // Share one snapshot of the cluster state among all Rollout objects. Most of them are finished and change
+      // nothing, so reading the state again for each object would be wasteful.
       const seen = this.#clusterState()
       for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
       await this.#options.clock.sleep(POLL_MS, this.#signal).catch(() => undefined)
@@ -134,9 +135,11 @@ class LeaderTerm {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
     const { rollout: shown, beside, problems } = this.#options.status()
-    // Skip this pass if an internal error left the rollout out of the status, because it would wrongly look finished.
+    // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
+    // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // Find the OS rollout. The status normally reports it as `rollout`, but as `beside` during `muster run --all`.
+    // Find the OS rollout. While `muster run --all` is rolling out a command, the status field `rollout` describes that
+    // command, and the OS rollout is in the field `beside`.
     const rollout = shown?.command === undefined ? shown : beside
     return {
       index,

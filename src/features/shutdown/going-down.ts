@@ -66,7 +66,10 @@ export class GoingDown {
     return this.#isPoweringOff
   }
 
-  /** Advances the stage, and starts its work in the background, so that slow work cannot delay the next stage. */
+  /**
+   * Moves the shutdown to its next stage if that is due. A stage's task, such as stopping the apps, runs in the
+   * background, so that a slow task cannot hold the shutdown past the stage's deadline.
+   */
   step(): void {
     const view = this.#view()
     const { now } = this.#machine.uptime()

@@ -47,7 +47,8 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
   }
   return {
     async off(withinMs) {
-      // Power off even if the timeouts cannot be set.
+      // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any
+      // case.
       await limit(withinMs).catch(() => undefined)
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },

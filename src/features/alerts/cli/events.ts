@@ -115,8 +115,8 @@ async function eventsOfAllMachines(
   take: (event: ClusterEvent) => void,
   { printNote, cluster }: Context,
 ): Promise<void> {
-  // With the remote API, a connection error affects only one machine's query, because each request has its own
-  // connection.
+  // With remote access, each machine's events are requested over a separate connection. If one connection fails, the
+  // command can therefore print a warning and continue with the other machines.
   const isRemote = cluster() !== null
   const { nodes } = await client.status()
   await Promise.all(

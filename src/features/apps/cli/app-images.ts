@@ -19,7 +19,10 @@ import { nullFromOlderDaemon } from './manifest-warnings.ts'
 /** The polling interval. Each machine answers at most one request per second. */
 const POLL_MS = 1_500
 
-/** Treats every word in the manifest as a possible image name, because operators and charts use custom fields. */
+/**
+ * Returns every word of the manifest as a possible image name. Reading only the `image:` fields would miss images that
+ * are named in custom resources or Helm values.
+ */
 const imagesNamedIn = (manifest: string): Set<string> =>
   new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))
 

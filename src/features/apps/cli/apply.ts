@@ -176,7 +176,10 @@ function objectsBefore(old: AppReport | undefined, given: GivenManifest): readon
   return old.sha256 === given.sha256 ? given.objects : old.objects
 }
 
-/** Rejects an app name derived from the file name if the manifest's objects suggest that the user means another app. */
+/**
+ * Throws if the app name that was derived from the manifest's file name is probably a mistake, for example if an app
+ * with that name exists but has no objects in common with the manifest.
+ */
 function refuseMistakenName(
   name: string,
   given: GivenManifest,

@@ -19,8 +19,8 @@ import {
 import { appObjectOf } from './manifest-source.ts'
 
 /**
- * Warns about Kubernetes objects that new settings would delete. Of the new manifests, only the local files in
- * `brought` can be inspected.
+ * Warns about Kubernetes objects that would be deleted because the new settings change or remove a manifest.
+ * @param brought the new manifests that are local files; the content of other new manifests is unknown
  */
 export async function manifestWarnings(
   current: ClusterSettings,

@@ -124,7 +124,10 @@ function programOf({ data, work, program, path }: ExistingK3s): Promise<Installe
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }
 
-/** Saves an etcd snapshot after deleting the key prefixes in `dropped`, which must be empty for a live datastore. */
+/**
+ * Saves an etcd snapshot.
+ * @param dropped key prefixes to delete from etcd first; pass none unless etcd runs on a temporary copy of the data
+ */
 async function takeSnapshot(
   server: string,
   path: string,
@@ -197,7 +200,8 @@ const flagsIn = (copy: string): string[] => [
     '--disable-cloud-controller',
     '--disable=servicelb',
   ],
-  // This flag stores the encryption key in the datastore, where other servers need it to read the Secrets.
+  // If the imported cluster encrypts Secrets, pass --secrets-encryption. k3s then saves the encryption key in the
+  // datastore, from which the new cluster's servers read it.
   ...(existsSync(join(copy, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
 ]
 

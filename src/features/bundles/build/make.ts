@@ -28,7 +28,7 @@ export interface MakeBundleOptions {
   readonly now: () => Date
   onProgress(part: BundlePart, bytes: number, size: number | null): void
   onPart(part: BundlePart, size: number): void
-  /** Reports a part that failed. The other parts are still downloaded. */
+  /** Called if one of the bundle's files cannot be fetched. The remaining files are still downloaded. */
   onError(part: BundlePart, failure: PartError): void
 }
 
@@ -47,7 +47,7 @@ export async function makeBundle(
 ): Promise<BundleManifest> {
   const { output, signal, now } = options
   const at = now().toISOString()
-  // Reject invalid names before the downloads.
+  // Build a throwaway bundle manifest to validate the file names, so that an invalid name fails before any download.
   manifestOf(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
   refuseExisting(output)
   const work = `${output}.parts`

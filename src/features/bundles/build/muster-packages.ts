@@ -1,6 +1,7 @@
 /**
- * Adds muster itself to a bundle. It uses this release's packages if they are next to the configuration, and otherwise
- * packs the local installation if the architecture matches.
+ * Adds muster's own installation packages to an offline bundle. It looks for this release's packages in the directory
+ * of the configuration file. If there are none, it archives the locally installed muster, provided that its CPU
+ * architecture matches the bundle's.
  */
 
 import { createWriteStream, existsSync } from 'node:fs'

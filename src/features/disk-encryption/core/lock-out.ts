@@ -1,4 +1,7 @@
-/** Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22). */
+/**
+ * Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22 of
+ * docs/protocol.md).
+ */
 
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -106,9 +109,10 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
 export type DiskState = DiskReport | 'unencrypted' | 'unknown'
 
 /**
- * Warns about disks that would lose their last unlock server, because their key is then stored on the disk unencrypted.
- * @param remaining the members that stay
- * @param ownDisk shows whether the cluster uses encryption, even if no other machine answers
+ * Warns if removing machines would leave an encrypted disk without an unlock server. muster would then store the disk's
+ * key unencrypted on the disk, so that its machine can still boot.
+ * @param remaining the members that stay in the cluster
+ * @param ownDisk this machine's disk, which shows whether the cluster uses encryption if no other machine responds
  */
 export function departureWarnings(
   remaining: readonly { readonly id: string; readonly name: string; readonly disk: DiskState }[],
@@ -116,7 +120,8 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
-  // Count an external Tang server only if it can unlock the disk, because it may be configured but not yet bound.
+  // Whether an unlock server will still be available after the machines have left. An external Tang server must have
+  // passed its last unlock test, because the disk may not have a key slot for that server yet.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(

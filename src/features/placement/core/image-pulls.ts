@@ -1,8 +1,10 @@
 /**
- * Decides which images to pre-pull onto machines that an app may fail over to. The leader creates a pod that runs no
- * program, so the kubelet uses the app's mirrors and pull secrets, and can delete the image if the disk fills.
+ * Decides which container images to pre-pull onto machines that an app may fail over to. To pull an image, the leader
+ * creates a temporary pod that uses the image but runs nothing. The kubelet then pulls with the app's registry mirrors
+ * and pull secrets, and can garbage-collect the image as usual.
  *
- * k3s' own image lists are unsuitable: they support no pull secrets, pin their images, and are pulled at each start.
+ * k3s' own pre-pull feature is not used, because it supports no pull secrets, exempts its images from garbage
+ * collection, and pulls them again at each start.
  */
 import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'

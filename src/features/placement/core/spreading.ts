@@ -32,8 +32,8 @@ export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map()
 
 export interface SpreadAction {
   /**
-   * `give-up` annotates the pod as not movable, so that later leaders and `muster status` know that
-   * eviction did not help.
+   * `evict` evicts a pod so that it moves to another machine. `give-up` is used if the replacement pod lands on the
+   * same machine. It annotates that pod, so that later leaders and `muster status` know that eviction does not help.
    */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
@@ -70,7 +70,7 @@ export function spreadApps(
     crowded.set(key, since)
     if (now - since >= STEADY_MS) due.push({ key, pod, since })
   }
-  // On a tie, system pods go first, because all apps depend on DNS and the ingress controller.
+  // Rebalance the app that has waited longest. On a tie, prefer system pods such as DNS, on which all apps depend.
   const [next] = due.sort(
     (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
   )
@@ -82,7 +82,7 @@ export function spreadApps(
   return { state: { crowded, moves }, actions }
 }
 
-/** Whether an eviction is running or due, so that the next check should come soon. */
+/** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
 export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
   [...moves.values()].some(({ at }) => now - at < MOVE_MS) ||
   [...crowded.values()].some((since) => now - since >= STEADY_MS)

@@ -93,8 +93,8 @@ export const isWorker = (view: ShutdownView): boolean =>
   )
 
 /**
- * Whether this server may start stopping the apps. It first waits until all reachable members have responded to the
- * shutdown, or the announcement has timed out, because apps are stopped only on members known to take part.
+ * Whether this server may start stopping the apps for a cluster shutdown. Pods are stopped only on members that have
+ * acknowledged the shutdown, so the server first waits, up to a timeout, until all reachable members have responded.
  */
 export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
   isWorker(view) &&

@@ -8,7 +8,10 @@ import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
 const POLL_MS = 1_000
-/** How long to keep polling without a response. It covers a leader election or a restart of Kubernetes. */
+/**
+ * How long the CLI keeps polling a volume job without getting a response. The time is long enough for a leader election
+ * or a restart of Kubernetes.
+ */
 const PATIENCE_MS = 120_000
 /** The minimum interval between progress lines that differ only in their byte count. */
 const REPEAT_MS = 5_000

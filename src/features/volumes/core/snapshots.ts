@@ -70,9 +70,9 @@ export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): rea
   all.some(test) ? all.filter(test) : all
 
 /**
- * Chooses the backup to restore (rule 19). Of several copies of that backup, it returns the first.
- * @param cluster the cluster whose backups are preferred, because a test cluster in a recovery
- * drill writes to the same bucket
+ * Chooses the backup to restore (rule 19 of docs/protocol.md). If several locations have that backup, it returns the
+ * copy that is listed first.
+ * @param cluster backups from this cluster are preferred, because a test cluster may write to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
@@ -94,7 +94,8 @@ export function chooseSnapshot<T extends Snapshot>(
 }
 
 /**
- * Describes backups that an operator may prefer to the chosen one. Any entry in `doubts` blocks an automatic restore.
+ * Describes other backups that the user might want to restore instead of `chosen`. The result has `notes`, which are
+ * informational, and `doubts`, which are serious enough to prevent an automatic restore.
  */
 export function alternativesTo(
   chosen: Snapshot,
@@ -148,10 +149,12 @@ const PERIODS = [
 ] as const
 
 /**
- * Returns the backups to prune (rule 20). Inconsistent backups, backups of a shrunk volume and backups of a recreated
- * claim each form a series with its own retention, so that they displace no good backups. A whole series expires once
- * good backups exist from eight different later weeks. Because weeks are counted, one wrong date cannot expire a
- * series.
+ * Returns the volume backups to prune (rule 20 of docs/protocol.md).
+ *
+ * Retention is applied separately to each group of backups, so that suspect backups never push out good backups.
+ * Backups are grouped by cluster, PersistentVolume, backup method, and whether the volume had suddenly shrunk. A whole
+ * group is pruned once newer good backups exist from eight different weeks. An age limit is not used, because a single
+ * backup with a wrong date could then expire a group.
  */
 export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
   const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)

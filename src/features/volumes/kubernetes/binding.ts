@@ -1,6 +1,7 @@
 /**
- * Deletes a claim's PersistentVolume and re-creates it. Node affinity is immutable, so a move needs a new object anyway.
- * While the object is missing, no pod of the claim can start, so muster does not have to scale any workload.
+ * Deletes a claim's PersistentVolume object before a restore or move, and recreates it afterwards. In between, no pod
+ * that uses the claim can start, so muster does not have to scale down the app. A move also needs the new object
+ * because a PersistentVolume's node affinity is immutable.
  */
 
 import * as z from 'zod'
@@ -74,7 +75,8 @@ export async function bindVolume(
       !present.metadata.deletionTimestamp &&
       present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
     if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
-      // Change the resourceVersion, so that a delayed write from a server that previously ran this operation fails.
+      // The PersistentVolume is already correct, but annotate it to change its resourceVersion. If another server ran
+      // this job before, any delayed write from that server then fails with a conflict.
       const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
       return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
     }

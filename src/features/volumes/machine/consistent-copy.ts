@@ -23,7 +23,10 @@ export interface CopyOptions extends Pace {
 const ATTEMPTS = 2
 /** The delay between copy attempts, which lets the app process the requests that queued up while it was paused. */
 const BETWEEN_MS = 5_000
-/** The duration above which the initial copy is repeated, so that less data remains to copy while the app is paused. */
+/**
+ * A volume is first copied while its app runs. If that takes longer than this, a second pass copies the changes made in
+ * the meantime, which shortens the final pass for which the app is paused.
+ */
 const AHEAD_MS = 5_000
 
 /**
