@@ -31,7 +31,7 @@ interface Options extends JsonOption, SocketOption {
 const HELP = `
 Use this command only if a majority of the servers or datastore members is permanently lost. If those machines can come
 back, power them on instead. Run the command on a surviving server. It refuses to run while the cluster has quorum, and
-asks for confirmation before it changes anything.
+asks for confirmation before it changes anything. If the datastore must be rebuilt, all pods restart.
 
 With an operator key (--key), run the command once, and the other machines follow. Without a key, repeat it on every
 surviving server and agent. If the other machines have already recovered without this machine, the same command makes it

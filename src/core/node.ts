@@ -110,6 +110,7 @@ import { servingReport, startServing, takeServingEvent } from './serving/state.t
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
 import { problemDeadlines, tickProblems } from './status/problems.ts'
+import { trackRestore } from './status/restore-status.ts'
 import { startSharedProblems } from './status/shared-problems.ts'
 
 export function start(
@@ -153,6 +154,7 @@ export function start(
     joining: startJoining(now),
     membership: startMembership(now),
     downtime: restoreDowntime(now, given.downtime ?? null, given.wallMs),
+    restoring: new Map(),
     commands: startCommands(),
     errand: startGuardedCommand(),
     lockQueue: new Map(),
@@ -416,6 +418,7 @@ function askForMissing(step: Step): void {
 }
 
 function showAll(step: Step): void {
+  trackRestore(step)
   // Renew this node's gossip record first, so that the gossip round spreads the new version.
   showChanges(step)
   tickGossip(step)

@@ -231,6 +231,8 @@ export interface NodeState extends StateOfGeneration {
   joining: JoiningState
   readonly membership: MembershipState
   readonly downtime: DowntimeState
+  /** The machines that are not ready yet after a datastore restore, and until when the status waits for each. */
+  readonly restoring: Map<NodeId, Millis>
   readonly commands: CommandState
   errand: GuardedCommandState
   readonly lockQueue: GuardedCommandQueue

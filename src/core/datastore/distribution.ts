@@ -89,11 +89,13 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
   const forHost = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
+  const checksNodes = isLeader(state) && action === 'run' && common.epoch > common.made
   return {
     kind: plan.settings.distribution,
     ...common,
     ...(joining === null ? {} : { members: common.members.filter(({ id }) => joining.through.includes(id)) }),
     gone,
+    ...(checksNodes && { machines: plan.members.map(({ name }) => name) }),
     ...(isServing ? {} : { clusterId }),
     role: isServing ? 'server' : 'agent',
     action: isServing ? action : mayRun ? 'run' : 'stop',

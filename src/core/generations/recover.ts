@@ -6,6 +6,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { compareText, type Digest, type Millis, type NodeId } from '../base/ids.ts'
 import { redactedAuthor } from '../base/redact.ts'
+import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -395,6 +396,7 @@ function proposalOf(
     consequences.push(
       `the datastore continues from the data of ${name(first)}: what that server had not received is lost`,
     )
+  if (first !== undefined && isKubernetes(plan.settings.distribution)) consequences.push('all pods restart')
   if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan))
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   if (others.length > 0)

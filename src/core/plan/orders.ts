@@ -113,6 +113,8 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly servers: readonly DatastoreMember[]
   /** The cluster's shared address, which the server certificates must also list. */
   readonly address?: string
+  /** The names of all machines. Only the leader gets them, and only once the datastore has been restored or rebuilt. */
+  readonly machines?: readonly string[]
   /** The SHA-256 of the server CA from `/cacerts`, which join tokens pin. */
   readonly clusterId: string | null
   /** Names of removed machines. Their Kubernetes Nodes are deleted, unless a current member has the same name. */

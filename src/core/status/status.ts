@@ -155,7 +155,7 @@ export const statusSchema = z.object({
   rollout: rolloutSchema.nullable(),
   /** The OS image rollout, while `rollout` shows a settings or command rollout. */
   beside: rolloutSchema.nullable(),
-  /** Present during a restore. Lists the servers that have not joined the restored datastore yet. */
+  /** Present during a restore. Lists the machines that are not ready with the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
   waitingFor: z.array(z.string()),
   problems: z.array(problemSchema),

@@ -94,3 +94,6 @@ export const UNSTARTED_MS = 90_000
  * starts sooner if the machines are VMs on the same host.
  */
 export const UNPACK_AFTER_MS = 5_000
+
+/** How long containers may take to exit after a restore. The machine's other pods are down during this wait. */
+export const CONTAINER_GRACE_MS = 15_000

@@ -36,7 +36,7 @@ import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { k3sPaths } from './paths.ts'
-import { PodNetwork, readFlannelBackend } from './pod-network.ts'
+import { flannelState, PodNetwork, readFlannelBackend } from './pod-network.ts'
 import { K3S } from './program.ts'
 import { repair } from './repair.ts'
 import {
@@ -115,6 +115,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       environment: { ...withNoProxy(k3sEnvironment(order, PATH), order, machine), ...K3S.environment(paths) },
     }),
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
+    podNetworkState: (order, machine) => flannelState(order.settings, machine.interface, paths.data),
     async warnings(order, { version, machine }) {
       // Check the setting first, because flannel's configuration file remains after a switch to another CNI plugin.
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
@@ -191,6 +192,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       return kubernetesExitProblem(reason, how, failures, order, paths)
     },
     kubeletApi: ({ role }) => kubeletApi(paths, role),
+    currentApi: () => clients.current?.api ?? null,
     adminCredentials: () => apiCredentials(paths, 'server'),
     close() {
       clients.close()

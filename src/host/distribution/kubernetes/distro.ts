@@ -12,6 +12,7 @@ import type { MachineNetwork } from './machine/machine-network.ts'
 import type { RemovedNode } from './nodes/departed-nodes.ts'
 import type { KubernetesPaths } from './paths.ts'
 import type { InstalledProgram } from './program/program.ts'
+import type { PodNetworkState } from './restore/reset-pod-network.ts'
 
 /** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */
 export interface KubernetesData extends DataState {
@@ -66,6 +67,7 @@ export interface Distro {
   restartFingerprint(order: KubernetesOrder, context: StartContext): string
   launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
   reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>
+  podNetworkState(order: KubernetesOrder, machine: MachineNetwork): PodNetworkState
   warnings(order: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
   sharedFiles(order: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
 
@@ -108,6 +110,8 @@ export interface Distro {
   ): HostProblem | null
   /** Connects with the kubelet's credentials, or returns null without a kubelet. The caller must close the client. */
   kubeletApi(order: KubernetesOrder): Promise<KubernetesApi | null>
+  /** Returns the client with which `observe` polls the local API server. The caller must not close it. */
+  currentApi(): KubernetesApi | null
   adminCredentials(): Promise<ClientCredentials | null>
   close(): void
 }

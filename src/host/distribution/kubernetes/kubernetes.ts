@@ -19,7 +19,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
-import { FAILURES_SHOWN } from '../timing.ts'
+import { CONTAINER_GRACE_MS, FAILURES_SHOWN } from '../timing.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
@@ -45,6 +45,10 @@ import { fileIdentity, type InstalledProgram, install } from './program/program.
 import { SharedFiles } from './program/shared-files.ts'
 import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
 import { isHealthy, isReady, readinessProblems } from './readiness.ts'
+import { resetPodNetwork } from './restore/reset-pod-network.ts'
+import { isRestoring, RestoredNodes } from './restore/restored-nodes.ts'
+import { awaitsRebuild, StalePods } from './restore/stale-pods.ts'
+import { stopContainers } from './restore/stop-containers.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
 import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
 import { type DesiredStart, restartReason } from './start/restart-reason.ts'
@@ -121,6 +125,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
    */
   #offeredSha256: string | null = null
   readonly #fallback: FallbackGuard
+  readonly #stalePods: StalePods
+  readonly #restoredNodes: RestoredNodes
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
@@ -133,6 +139,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
+    this.#stalePods = new StalePods(paths.state)
+    this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
@@ -237,6 +245,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async desired(order: KubernetesOrder): Promise<DesiredProgramStart> {
     const { role, revision, self } = order
+    await this.#stalePods.adopt(order)
     const program = this.#programFor(order)
     const machine = readMachineNetwork(self.address, this.#options.isAway?.() === true)
     const last = readStarted(this.#paths.state)
@@ -262,6 +271,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       hasLog: this.readData().hasLog,
       sinceReadyMs: now - this.#readyAt,
       isCutOff: this.#distro.isPodNetworkLost(),
+      hasStalePods: this.#stalePods.exist(order),
       answers: (address) => this.#target.answers(address),
     })
     if (why === null) return null
@@ -291,6 +301,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#clearManifests()
     await this.#writeFiles(order, wanted)
     const binary = await this.#repairAndInstall(order, program)
+    await this.#stalePods.clear(order, () => this.#stopPods(order, wanted))
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
@@ -317,7 +328,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       await finishBootstrap(this.#paths)
       this.#isSynced = true
     }
-    return observed
+    if (!isRestoring(order)) return observed
+    const api = observed.apiReady ? this.#distro.currentApi() : null
+    const isAnnotated = api !== null && (await this.#restoredNodes.annotate(order, api, performance.now()))
+    // Reporting the cluster ID ends the restore.
+    return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
   wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
@@ -415,7 +430,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   isReady(order: KubernetesOrder, observed: ClusterObservation): boolean {
-    return this.#isRenewed && isReady(order, observed, this.#distro.hasNode(order))
+    return this.#isRenewed && !awaitsRebuild(order) && isReady(order, observed, this.#distro.hasNode(order))
   }
 
   version(): string | null {
@@ -529,6 +544,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#install(order, program)
   }
 
+  async #stopPods(order: KubernetesOrder, { machine }: StartContext): Promise<void> {
+    // Under another root directory, the machine's containers and interfaces do not belong to this daemon.
+    if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
+    this.#reconciler.loop.throwIfSuperseded(order)
+    const pods = await stopContainers('k8s.io', CONTAINER_GRACE_MS)
+    await resetPodNetwork(this.#distro.podNetworkState(order, machine))
+    this.#reconciler.note('pods.stopped', { pods, epoch: order.epoch })
+  }
+
   #install(order: KubernetesOrder, program: InstalledProgram): Promise<string> {
     return install(program, this.#paths, new Set(this.#kept(order)))
   }
@@ -570,7 +594,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     program: InstalledProgram | null,
   ): Promise<void> {
     const { note } = this.#reconciler
-    for (const { event, name } of await this.#distro.removeDepartedNodes(order, observed, performance.now()))
+    const [api, now] = [this.#distro.currentApi(), performance.now()]
+    const lost = api === null ? [] : await this.#restoredNodes.release(order, observed.nodes, api, now)
+    const gone = [...new Set([...order.gone, ...lost])]
+    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now))
       note(event, { name })
     for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
     const { snapshot, settings } = order
