@@ -65,6 +65,7 @@ export class SimulatedServer {
     this.#apps = new AppBackups({
       settings: () => ({}),
       destinations: () => [BUCKET],
+      isDrill: () => false,
       async afterAppChange() {
         const id = String(world.datastoreBackups.length)
         world.datastoreBackups.push({

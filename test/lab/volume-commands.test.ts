@@ -92,7 +92,10 @@ async function startServers(kubernetes: FakeKubernetes, kind = 'k3s'): Promise<F
       distribution: () => ({ kind }),
       kubeconfig: async () => kubeconfig,
     }
-    const feature = volumesFeature(context as never, { destinations: () => [] } as never)
+    const feature = volumesFeature(
+      context as never,
+      { destinations: () => [], isDrill: () => false } as never,
+    )
     onTestFinished(() => void feature.stop?.())
     features.set(self.id, feature)
   }

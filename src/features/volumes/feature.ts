@@ -19,7 +19,7 @@ export function volumesFeature(
     ...context,
     stateDirectory: context.config.stateDirectory,
     settings: context.config.backups,
-    datastore: { ...backups, settings: context.settings },
+    datastore: { ...backups, settings: () => [context.settings(), context.driver.plan()?.archives] },
     rules: () => context.settings().k3s?.rules ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })

@@ -222,7 +222,7 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
       })),
-      external: this.#stores.external.map((store) => store.place()),
+      external: this.#options.datastore.isDrill() ? [] : this.#stores.external.map((store) => store.place()),
       placesWithApp: this.#apps.placesWithApp,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),

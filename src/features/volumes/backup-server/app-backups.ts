@@ -18,6 +18,8 @@ export interface DatastoreBackups {
   settings(): object
   /** Names the backup directory and S3 bucket. Empty if automatic datastore backups are off. */
   destinations(): readonly string[]
+  /** Whether this cluster is a recovery drill, which may only read the backup directory and S3 bucket. */
+  isDrill(): boolean
   afterAppChange(): Promise<{ readonly id: string }>
   list(): Promise<{ readonly backups: readonly ({ readonly id: string } & Pick<ListedBackup, 'places'>)[] }>
 }

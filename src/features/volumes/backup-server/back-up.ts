@@ -95,7 +95,7 @@ export async function copyOffSite(
     return await maintain(server, store, to, copyIn(store, before), limited)
   }
   const copies = [copyIn(server.own, before)]
-  for (const store of server.external) {
+  for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
     work.report(`copying it to ${store.place()}`)
     const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>
       whileResponding(server, store, claim, limited, (signal) => copyTo(store, signal)),

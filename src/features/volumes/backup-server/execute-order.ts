@@ -296,7 +296,11 @@ export class OrderRun {
     await this.#end(false, { message: text, hint }, ({ cluster }) =>
       cluster === this.#server.view().cluster
         ? {}
-        : { fault: { message, hint }, triedAt: this.#server.clock.now() },
+        : {
+            fault: { message, hint },
+            restoreFailedIn: this.#order.cluster,
+            triedAt: this.#server.clock.now(),
+          },
     )
   }
 

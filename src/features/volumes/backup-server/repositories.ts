@@ -74,7 +74,11 @@ export async function makingRoom<T>(
 /** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
 async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
   try {
-    const ids = expiredSnapshots(await server.tools.listSnapshots(repository, work)).map(({ id }) => id)
+    // After disaster recovery, the off-site repositories also have the lost cluster's backups, which are never pruned.
+    const prunable = (await server.tools.listSnapshots(repository, work)).filter(
+      ({ cluster }) => store.kind === 'server' || cluster === server.view().cluster,
+    )
+    const ids = expiredSnapshots(prunable).map(({ id }) => id)
     const isTight =
       store.kind !== 'bucket' &&
       (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(

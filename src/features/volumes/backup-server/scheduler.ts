@@ -78,11 +78,11 @@ export class Scheduler {
       })
       if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
     }
-    if (orders > 0 || volumes.some((volume) => awaitsRecovery(volume, view))) return BUSY_MS
+    if (orders > 0) return BUSY_MS
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
     if (view.isLeader) for (const name of gone) await dropRecord(server.api, name)
-    return IDLE_MS
+    return volumes.some((volume) => awaitsRecovery(volume, view)) ? BUSY_MS : IDLE_MS
   }
 
   #start(job: Job, volume: LocalVolume): void {

@@ -95,6 +95,8 @@ export const recordSchema = z.object({
   copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
+  /** The ID of the cluster in which the last attempt at disaster recovery failed. `fault` has the error. */
+  restoreFailedIn: z.string().optional(),
   order: orderSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
@@ -141,7 +143,7 @@ export interface ClusterView {
    */
   readonly everyMs: number | null
   readonly now: number
-  /** The names of this server's off-site destinations: its backup directory and its S3 bucket. */
+  /** The names of the backup directory and S3 bucket to which this server copies backups. Empty in a recovery drill. */
   readonly external: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
   placesWithApp(volume: LocalVolume): readonly string[] | null
