@@ -171,6 +171,8 @@ export class OrderRun {
     signal: AbortSignal,
   ): Promise<void> {
     const target = livingMachine(this.#server, this.#order.to)
+    // A superseded job must not delete the data that its successor has downloaded.
+    await this.#confirm()
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 

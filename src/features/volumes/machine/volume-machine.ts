@@ -97,6 +97,7 @@ export class VolumeMachine {
     fetch: this.#queued(fetchBeside),
     swap: this.#queued((request) => this.#swap(request)),
     retire: this.#queued(async ({ path }) => {
+      await this.#transfers.stopReceiving(beside(path, 'incoming'))
       await this.#requireUnused(path)
       const aside = await this.setAside.add(path, this.#clock.now())
       await removeTree(beside(path))
