@@ -86,7 +86,7 @@ async function restic(repository: Repository, args: readonly string[], given: To
  * Creates a restic repository. It reuses the chunker parameters of `like`, so that copies between them are
  * deduplicated.
  */
-export const createRepository = (repository: Repository, pace: Pace, like?: Repository) =>
+export const createRepository = (repository: Repository, pace: Pace, like?: Omit<Repository, 'password'>) =>
   restic(
     { ...like, ...repository },
     ['init', ...(like ? ['--copy-chunker-params', '--from-repo', like.address] : [])],

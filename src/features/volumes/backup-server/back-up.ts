@@ -42,11 +42,13 @@ export async function backUp(
   // Drop the healthy off-site locations from the volume's record, because listing them would imply that they already
   // have the new backup. Keep the locations that have an error.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
+  const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
   const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
     backup,
     baseline,
     keeper: server.view().self,
+    template,
     full: {},
     fault: null,
     copies: [own, ...troubled],
@@ -133,7 +135,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   const { claim, machine, path, name } = volume
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
-  const repository = await ownRepository(server, claim, work)
+  const repository = await ownRepository(server, volume, work)
   const doing = `saving it to ${server.own.place()}`
   work.report(doing)
   const about = {

@@ -188,7 +188,7 @@ export class OrderRun {
     if (!store || !from) throw new Error(`${place} no longer has the backup`)
     if (kind !== 'bucket') return { repository: from, snapshot: id }
     work.report(`getting the backup from ${place}`)
-    const repository = await ownRepository(server, claim, work)
+    const repository = await ownRepository(server, this.#volume, work)
     await whileResponding(server, store, claim, work.signal, (responding) =>
       tools.withinRoom(repository.address, 'restore', responding, (signal) =>
         tools.copySnapshots(from, repository, [id], { ...work, signal }),

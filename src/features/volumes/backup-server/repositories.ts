@@ -1,6 +1,6 @@
 /** Creates, checks and prunes the repositories of a backup server. */
 
-import type { Copy } from '../core/record.ts'
+import type { Copy, LocalVolume } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import type { Repository } from '../restic.ts'
@@ -8,6 +8,7 @@ import { DamagedRepository, IncompleteListing } from '../restic.ts'
 import { NoRoom } from '../room.ts'
 import type { BackupServer, Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
+import { withTemplate } from './repository-template.ts'
 import type { Store } from './stores.ts'
 
 /**
@@ -22,13 +23,25 @@ export function readableOf(error: unknown): Snapshot[] {
 }
 
 /**
- * Returns this server's repository for a claim. A new repository takes the chunker parameters of the one in the bucket or
- * folder: with different parameters, restic would upload the whole volume again.
+ * Returns this server's repository for a claim. A new repository takes the chunker parameters of the previous backup
+ * server, or else those of the bucket or folder. With different parameters, restic would upload the whole volume again.
  */
-export async function ownRepository(server: BackupServer, claim: string, work: Work): Promise<Repository> {
+export async function ownRepository(
+  server: BackupServer,
+  { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
+  work: Work,
+): Promise<Repository> {
   const { own, external, log } = server
   const key = await server.key()
-  for (const store of (await own.find(key, claim)) === null ? external.toReversed() : []) {
+  const existing = await own.find(key, claim)
+  if (existing !== null) return existing
+  try {
+    if (record?.template)
+      return await withTemplate(record.template, (like) => own.findOrCreate(key, claim, work, like))
+  } catch (error) {
+    log('info', 'volume.chunker-unknown', { claim, place: own.place(), message: errorOf(error).message })
+  }
+  for (const store of external.toReversed()) {
     try {
       const like = await findWithin(server, store, claim, PROBE_MS, work.signal)
       if (like !== null)

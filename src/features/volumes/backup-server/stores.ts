@@ -28,7 +28,12 @@ export interface Store {
    */
   find(key: string, claim: string): Promise<Repository | null>
   /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
-  findOrCreate(key: string, claim: string, pace: Pace, like?: Repository): Promise<Repository>
+  findOrCreate(
+    key: string,
+    claim: string,
+    pace: Pace,
+    like?: Omit<Repository, 'password'>,
+  ): Promise<Repository>
 }
 
 export class MissingFolder extends VolumeError {

@@ -65,6 +65,10 @@ const copySchema = z.object({
 })
 export type Copy = Inferred<typeof copySchema>
 
+/** The encrypted `config` and key file of a restic repository. */
+export const templateSchema = z.object({ config: z.base64().max(4_096), key: z.base64().max(4_096) })
+export type RepositoryTemplate = Inferred<typeof templateSchema>
+
 export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean() })
 
 /** The backup state that is stored for each volume. Times are in milliseconds since 1970. */
@@ -80,6 +84,8 @@ export const recordSchema = z.object({
   left: z.array(z.string()).default([]),
   /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
+  /** The template of the backup server's repository, from which the next backup server creates its own. */
+  template: templateSchema.optional(),
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
