@@ -28,6 +28,8 @@ export interface ListOptions {
   readonly fieldSelector?: string
   /** Makes HTTP 404 an error. By default, a kind that the API server does not serve yields an empty list. */
   readonly isRequired?: boolean
+  /** The page size, for kinds whose objects can be very large. */
+  readonly limit?: number
 }
 
 /** The number of objects per page. A page of a few megabytes is parsed without delaying the daemon's heartbeats. */
@@ -40,7 +42,7 @@ export async function listObjects<T>(
   api: Requests,
   path: string,
   item: z.ZodType<T>,
-  { isRequired = false, ...selectors }: ListOptions = {},
+  { isRequired = false, limit = PAGE_ITEMS, ...selectors }: ListOptions = {},
 ): Promise<T[]> {
   const schema = z
     .object({
@@ -52,7 +54,7 @@ export async function listObjects<T>(
       'the API server’s response is not a list',
     )
   const items: T[] = []
-  const query = new URLSearchParams({ ...selectors, limit: String(PAGE_ITEMS) })
+  const query = new URLSearchParams({ ...selectors, limit: String(limit) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
     const url = `${path}?${query}`
     const page = isRequired
@@ -62,7 +64,7 @@ export async function listObjects<T>(
     if (!page?.metadata?.continue) return items
     query.set('continue', page.metadata.continue)
   }
-  throw new Error(`${path} has more than ${PAGES_MAX * PAGE_ITEMS} objects`)
+  throw new Error(`${path} has more than ${PAGES_MAX * limit} objects`)
 }
 
 /** Applies a JSON merge patch, and returns the updated object. It fails if the object has changed since it was read. */
