@@ -37,7 +37,7 @@ export function volumesFeature(
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
     }),
-    peerCalls: [volumes.peerCall, lendHandler(volumes), ...leftoverHandlers(volumes)],
+    peerCalls: [...volumes.peerCalls, lendHandler(volumes), ...leftoverHandlers(volumes)],
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.ages(),
   }

@@ -7,7 +7,7 @@ import { VolumeError } from './errors.ts'
  * The share of a disk that must stay free. The kubelet deletes images below 15%, and with k3s evicts pods below 5%.
  * A restore may use more space than a backup, because an app is waiting for it.
  */
-const RESERVES = { backup: 0.15, restore: 0.06 } as const
+export const RESERVES = { backup: 0.15, restore: 0.06 } as const
 export type Purpose = keyof typeof RESERVES
 
 /** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
