@@ -36,6 +36,17 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   })
 }
 
+/** Measures only the backup and move of 2 GB, which `apps` includes. */
+export async function move(bench: Bench): Promise<Figure[]> {
+  const parts = realParts(process.env)
+  if (parts === null) {
+    bench.say('move: skipped, because it needs K3S_BIN and K3S_IMAGES')
+    return []
+  }
+  await installMissing('pods', bench.say)
+  return await withShop(bench, parts, (shop) => shop.open().then(() => saveAndMove(shop, bench.say)))
+}
+
 export async function longhorn(bench: Bench): Promise<Figure[]> {
   const { say } = bench
   const [parts, chart] = [realParts(process.env), fileIn(process.env, 'LONGHORN_CHART', constants.R_OK)]
