@@ -69,6 +69,13 @@ describe('the page', () => {
       problems: [
         { code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' },
         { code: 'app.refused.shop', severity: 'error', since: '', message: 'invalid: hunter2', hint: '' },
+        {
+          code: 'volume.failed.shop/till',
+          severity: 'warning',
+          since: '',
+          message: 'hunter2',
+          hint: 'hunter2',
+        },
       ],
     }
     open(port, ['127.0.0.1'], view)
