@@ -3,7 +3,7 @@
  * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
  */
 import { cpSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -117,25 +117,41 @@ describeNeeds(['fake'], 'a volume on an agent', () => {
       expect.stringContaining('cancelled by an operator'),
       200,
     ])
+    await muster('volume save till')
+    const superseded = tries(`volume move till --to ${agent.name} --yes`)
+    await expect.poll(volume, SOON).toBe(404)
+    const restoring = tries('volume restore till --yes')
+    expect((await superseded).stderr).toContain('cancelled by a restore')
+    await muster('volume cancel till')
+    expect([(await restoring).stderr, await volume()]).toEqual([
+      expect.stringContaining('cancels the running move'),
+      200,
+    ])
+    await expect.poll(() => sh(agent, `ls ${dirname(PATH)}/.muster`), SOON).toBe('')
+    await write(server, 'thursday night')
     const moving = tries(`volume move till --to ${agent.name} --yes`)
     await expect.poll(volume, SOON).toBe(404)
     await Promise.all([cluster.lab.powerOff(server), moving])
     await comeBack(server)
     await expect.poll(till, SOON).toMatchObject({ machine: server.name, outcome: { ok: false } })
-    expect([await volume(), await books(server)]).toEqual([200, 'thursday'])
+    expect([await volume(), await books(server)]).toEqual([200, 'thursday night'])
     await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
       body: { metadata: { finalizers: [] } },
     })
     expect(await muster(`volume move till --to ${agent.name} --yes`)).not.toContain('could not be copied')
-    expect(await books(agent)).toBe('thursday')
+    expect(await books(agent)).toBe('thursday night')
   })
 
   it('is restored on the machine that an operator names from a laptop', async () => {
+    await write(agent, 'thursday')
+    await muster('volume save till')
     const laptop = await cluster.lab.addHost()
     const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
     const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: PATIENCE_MS }))
     await muster(`operator add ${await type(`operator new ${DISK_PATH}/key.pem`)} --yes`)
     await type(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
+    await type(`--cluster shop volume get till . --output ${DISK_PATH}/copy`)
+    expect(await sh(laptop, `cat ${DISK_PATH}/copy/books`)).toBe('thursday')
     await type(`--cluster shop volume restore till --on ${server.name} --yes`)
     expect(await books(server)).toBe('thursday')
     await type(`--cluster shop volume move till --to ${agent.name} --yes`)
