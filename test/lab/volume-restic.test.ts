@@ -14,6 +14,7 @@ const repositoryIn = (root: string) =>
 
 /** Kills a restic that holds a lock, gives its PID to another process as a reboot might, and prunes. */
 const PRUNE_AFTER_POWER_CUT = `
+echo 1000 >/proc/sys/kernel/ns_last_pid
 mkfifo "$1/input"
 restic --no-cache --quiet backup --stdin <>"$1/input" & holder=$!
 until ls "$RESTIC_REPOSITORY/locks" | grep -qx '[0-9a-f]*'; do kill -0 $holder; sleep 0.1; done
