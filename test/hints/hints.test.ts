@@ -40,6 +40,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   ],
   'test/features/longhorn/longhorn.test.ts': ['volume.longhorn-unsynced'],
   'test/lab/volume-completeness.test.ts': ['volume.sparse.NAME'],
+  'test/lab/volume-disk-usage.test.ts': ['volume.fills-disk.NAME'],
   'test/lab/volume-commands.test.ts': ['volume.set-aside.NAME'],
   'test/k3s/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
