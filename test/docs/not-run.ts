@@ -8,7 +8,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster volume ',
     'muster --cluster shop volume get',
     'muster config set volume_backups',
-    'muster snapshot restore s3://',
     'kubectl -n kube-system get secret muster-volume-backups',
     'export RESTIC_',
     'restic ',
@@ -27,6 +26,9 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same verbs, with arguments of their own.
+  'it needs a second cluster: test/lab/recovery.slow.test.ts, test/k3s/disaster.test.ts': [
+    'muster snapshot recover',
+  ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],

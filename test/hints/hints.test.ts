@@ -197,6 +197,8 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'CODE.NAME',
     'act.ghost',
     'act.long',
+    'backup.drill',
+    'backup.earlier-cluster',
     'backup.too-old',
     'backup.unscheduled',
     'config.fault',

@@ -334,7 +334,7 @@ function scenario(): void {
     for (const { claim } of APPS) await muster(`volume save ${claim}`)
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
     await form(cluster.lab.hosts.slice(2, 4))
-    await muster(`${written('snapshot restore').replace('NAME', automatic)} --yes`)
+    await muster(`snapshot restore s3://backups/shop-12/${automatic} --yes`)
     await muster('status --wait ready --timeout 15m')
     await sale.untilBack()
     for (const app of APPS) await untilAnswers(app)

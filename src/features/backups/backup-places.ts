@@ -6,6 +6,7 @@ import { BackupError } from './backup-errors.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
 import { type BackupDestination, BackupFolder } from './destination.ts'
 import { ExternalCopies } from './external-copies.ts'
+import { ImageCopies } from './image-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
@@ -19,6 +20,7 @@ export class BackupPlaces {
   /** The configured folder and bucket. In a recovery drill they are read, but `external` copies nothing to them. */
   readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
+  readonly images: ImageCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
   /** Jobs run one at a time, because they share the temporary directory and the disk. */
@@ -32,9 +34,11 @@ export class BackupPlaces {
     this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     this.offSite = [folder, this.s3].filter((place) => place !== null)
+    this.images = new ImageCopies(options)
     this.external = new ExternalCopies(
       settings.isDrill ? [] : this.offSite,
       this.local,
+      this.images,
       settings.keep,
       options,
     )

@@ -13,6 +13,7 @@ import {
   type Check,
   compare,
   failed,
+  failurePrefix,
   isWaived,
   mapChecks,
   type Outcome,
@@ -78,10 +79,25 @@ const IDLE_MS = 3_600_000
 const BASELINE_RETRY_MS = 15_000
 const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
 
+const newRun = (order: ServingOrder): Run => ({
+  order,
+  podId: randomBytes(6).toString('hex'),
+  startedAt: performance.now(),
+  settledAt: null,
+  passed: new Set(),
+  pods: [],
+  podFailure: null,
+  lastMeasured: null,
+  isPodRefused: false,
+  hasSaveFailed: false,
+  isDone: false,
+})
+
 export class RolloutChecks {
   readonly #machine: CheckedMachine
   #stored: Baseline | null
   #run: Run | null = null
+  #requested: Run | null = null
   /** Whether a test pod may need to be deleted. This includes a pod left behind by an OS rollback or a power cut. */
   #mayHavePod: boolean
 
@@ -92,19 +108,30 @@ export class RolloutChecks {
   }
 
   apply(order: ServingOrder | null): void {
-    this.#run = order && {
-      order,
-      podId: randomBytes(6).toString('hex'),
-      startedAt: performance.now(),
-      settledAt: null,
-      passed: new Set(),
-      pods: [],
-      podFailure: null,
-      lastMeasured: null,
-      isPodRefused: false,
-      hasSaveFailed: false,
-      isDone: false,
-    }
+    this.#run = order && newRun(order)
+  }
+
+  /**
+   * Runs one round of all checks outside a rollout. Rounds with the same `id` share one test pod.
+   * @returns why the machine has not passed, or null if it has
+   */
+  async checkNow(id: string): Promise<string | null> {
+    // Two runs would delete each other's test pod.
+    if (this.#run?.isDone === false) return 'a rollout is checking this machine'
+    const image = this.#machine.sandboxImage()
+    if (image === null) return null
+    if (this.#requested?.order.change !== id)
+      this.#requested = newRun({
+        change: id,
+        phase: 'after',
+        isTrial: false,
+        revision: 0,
+        baselineMs: 0,
+        deadlineMs: 0,
+      })
+    const outcomes = await this.#round(this.#requested, image, null)
+    const check = CHECKS.find((each) => ['failed', 'unknown'].includes(outcomes[each].state))
+    return check === undefined ? null : `${failurePrefix(check)}: ${outcomes[check].reason}`
   }
 
   get awaitsBaseline(): boolean {

@@ -69,6 +69,16 @@ const SURVEY_CALL = peerCall({
   timeoutMs: 10_000,
   isRoutine: true,
 })
+export const CHECK_NOW_CALL = peerCall({
+  about: 'serving-check',
+  request: z.object({ run: z.string().max(64) }),
+  item: z.object({ failure: z.string().max(4_096).nullable() }),
+  timeoutMs: 60_000,
+  isRoutine: true,
+  isForServers: true,
+})
+/** The test pod of requested checks is deleted when no further round has been requested for this long. */
+const CLEAN_UP_MS = 60_000
 const WRONG_IMAGE = {
   state: 'refused',
   reason: 'the server does not allow this sandbox image for the test pod',
@@ -105,6 +115,12 @@ export function startServing(options: ServingOptions): Serving {
       onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
     }),
   })
+  let cleanUp: NodeJS.Timeout | undefined
+  const checkNow = handleCall(CHECK_NOW_CALL, async ({ run }) => {
+    clearTimeout(cleanUp)
+    cleanUp = setTimeout(() => checking.wake(), CLEAN_UP_MS).unref()
+    return [{ failure: await checks.checkNow(run) }]
+  })
   return {
     apply(order) {
       checks.apply(order)
@@ -114,7 +130,7 @@ export function startServing(options: ServingOptions): Serving {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,
-    peerCalls: peerCalls(options),
+    peerCalls: [...peerCalls(options), checkNow],
     // Do not wait for the loops to stop, because a slow Kubernetes request would delay the daemon's exit.
     stop: () => void Promise.all([checking.stop(), watching.stop()]),
   }

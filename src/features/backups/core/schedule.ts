@@ -8,7 +8,7 @@ const DAY_MS = 86_400_000
  * How many event-triggered backups are retained, by trigger. The trigger is also the prefix of the backup's name. With
  * three, the state before a bad change is still available after an attempted fix and a rollback.
  */
-const KEPT_OF = { 'before-change': 3, 'new-volume': 3 } as const
+const KEPT_OF = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
 export type Occasion = keyof typeof KEPT_OF
 export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
 
