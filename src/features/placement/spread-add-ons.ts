@@ -37,8 +37,11 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     const index = context.distribution()?.index ?? -1
     const isDue = (failoverAfterMs || address) && (index !== done.index || clock.monotonic() >= done.until)
     if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_MS
+    // A restored datastore lacks the Nodes of new machines at first, and still has the Nodes of lost machines.
+    if (context.status().restore !== undefined) return POLL_MS
     await withOwnApi(context, async (api) => {
-      const nodes = await api.nodes()
+      const names = new Set(context.members().map(({ name }) => name))
+      const nodes = (await api.nodes()).filter(({ name }) => names.has(name))
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : [])
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
       const keys = address ? repellingKeys(serversOf(nodes)) : []
