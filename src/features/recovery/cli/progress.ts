@@ -13,6 +13,8 @@ import type { Missing } from '../core/merge-settings.ts'
 
 /** The time between two rounds of checks. An Ingress controller needs about this long to route to a new pod. */
 const POLL_MS = 3_000
+/** A reason is printed only after it has lasted this many rounds, because a starting cluster has many passing errors. */
+const LASTING_ROUNDS = 10
 
 export const missingLines = (missing: readonly Missing[]): string[] =>
   missing.map(({ what, why }) => `  ${plain(`${what}: ${why}`)}`)
@@ -26,6 +28,8 @@ export class Progress {
   readonly #client: DaemonClient
   readonly #context: Context
   readonly #timeoutMs: number
+  /** The number of rounds in which each line of progress has applied. */
+  readonly #rounds = new Map<string, number>()
 
   constructor(client: DaemonClient, context: Context, timeoutMs: number) {
     this.#client = client
@@ -125,6 +129,15 @@ export class Progress {
     )
   }
 
+  #print({ what, why, isBusy }: Pending): void {
+    const printAfter = (rounds: number, line: string): void => {
+      this.#rounds.set(line, (this.#rounds.get(line) ?? 0) + 1)
+      if (this.#rounds.get(line) === rounds) this.#context.printNote(line)
+    }
+    if (!isBusy) printAfter(1, `Waiting for ${what}.`)
+    printAfter(isBusy ? 1 : LASTING_ROUNDS, `Waiting for ${what}: ${why}`)
+  }
+
   async #require(look: () => Promise<readonly Pending[]>): Promise<void> {
     const left = await this.#until(1, look)
     if (left.length > 0)
@@ -137,8 +150,8 @@ export class Progress {
 
   /** Polls until `rounds` results in a row are empty, or nothing has made progress for the timeout. */
   async #until(rounds: number, look: () => Promise<readonly Pending[]>): Promise<Missing[]> {
-    const { io, printNote } = this.#context
-    const [printed, finished] = [new Set<string>(), new Set<string>()]
+    const { io } = this.#context
+    const finished = new Set<string>()
     let deadline = io.timeout(this.#timeoutMs)
     let before: readonly Pending[] = []
     for (let passed = 0; ; await sleep(POLL_MS)) {
@@ -148,15 +161,11 @@ export class Progress {
       })
       passed = waiting.length === 0 ? passed + 1 : 0
       if (passed === rounds) return []
-      // Each item and each line counts only once, so that a crash loop or a failing transfer cannot prolong the wait.
+      // Each item counts only once, so that a crash loop or a failing transfer cannot prolong the wait.
       const { size } = finished
       for (const { what } of before) if (!waiting.some((one) => one.what === what)) finished.add(what)
-      const news = waiting.filter(({ what, why }) => !printed.has(`${what}: ${why}`))
-      for (const { what, why } of news) {
-        printed.add(`${what}: ${why}`)
-        printNote(`Waiting for ${what}: ${why}`)
-      }
-      if (finished.size > size || news.some(({ isBusy }) => isBusy)) deadline = io.timeout(this.#timeoutMs)
+      for (const item of waiting) this.#print(item)
+      if (finished.size > size) deadline = io.timeout(this.#timeoutMs)
       if (deadline.aborted && passed === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
       before = waiting
     }
