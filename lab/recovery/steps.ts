@@ -151,7 +151,7 @@ export async function loseAllMachines(site: RecoverySite): Promise<void> {
     /muster\s+snapshot\s+recover`/.test((await run(first(site), 'status')).stdout),
   )
   // The empty cluster's backup is now the newest one in the bucket.
-  await muster(site, 'snapshot save')
+  await muster(site, 'snapshot save empty')
 }
 
 /** Returns the seconds from the command until all apps answer, and until the command returns. */
