@@ -4,7 +4,7 @@ import { until } from '../machines/until.ts'
 
 /** The app records whether its sandbox still ran when it received SIGTERM. */
 const SHIM = `sleep infinity & echo $! >init.pid
-  (trap 'sleep 0.2; kill -0 $(cat init.pid) && echo stopped >state; exit' TERM; echo running >state; sleep infinity & wait) &
+  sh -c "trap 'sleep 0.2; kill -0 $! && echo stopped >state; exit' TERM; echo running >state; while sleep 0.5; do :; done" &
   wait`
 
 /** Returns a function that reads the pod's state: `running`, or `stopped` after a graceful stop. */

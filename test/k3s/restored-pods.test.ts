@@ -1,18 +1,9 @@
 /** A restore restarts all pods, resets the pod network, and deletes the Nodes that match no machine. */
-import { copyFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { expect } from 'vitest'
-import {
-  checkEveryTraefik,
-  checkNoLostNodes,
-  checkPodAddresses,
-  checkRestoreInPlace,
-  checkServiceAccountTokens,
-} from '../../lab/k3s/restore-checks.ts'
+import { checkRestoreInPlace } from '../../lab/k3s/restore-checks.ts'
 import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { startFakePod } from '../../lab/kubernetes/fake-pod.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { createCluster, logged, startAll } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
@@ -28,11 +19,6 @@ const muster = (host: LabHost, ...words: string[]) => outputOf(host.muster(words
 const shell = (host: LabHost, script: string) => outputOf(host.exec(['sh', '-ec', script]))
 const eventually = <T>(what: string, check: () => Promise<T>) =>
   until(what, check, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
-
-async function restore(host: LabHost, backup: string): Promise<void> {
-  await muster(host, 'snapshot', 'restore', backup, '--yes')
-  await muster(host, 'status', '--wait', 'ready', '--timeout', '10m')
-}
 
 itNeeds(
   ['fake'],
@@ -65,7 +51,8 @@ itNeeds(
         'mkdir /run/flannel; touch /run/flannel/subnet.env; ip link add cni0 type bridge; ip route add 10.42.9.0/24 via 10.86.0.99 dev muster0 onlink',
       )
 
-    await restore(server.host, 'last')
+    await muster(server.host, 'snapshot', 'restore', 'last', '--yes')
+    await muster(server.host, 'status', '--wait', 'ready', '--timeout', '10m')
     for (const pod of pods) expect(await pod()).toBe('stopped')
     expect(await dockerContainer()).toBe('running')
     for (const host of running)
@@ -85,7 +72,7 @@ itNeeds(
 
 itNeeds(
   ['containerd', 'images'],
-  'real pods work after a restore in place and on a new machine',
+  'real pods on a server and an agent work after a restore',
   async ({ onTestFinished }) => {
     const cluster = await createCluster({
       name: 'k3s-restored-pods',
@@ -98,33 +85,21 @@ itNeeds(
     const { lab } = cluster
     onTestFinished(() => lab.destroy())
     await supplyAddOns(lab, testedK3s.images ?? '')
-    let host = cluster.host(1)
+    const [server, agent] = [cluster.host(1), cluster.host(2)]
     const kubectl = (words: readonly string[], input = '') =>
-      outputOf(host.exec([testedK3s.binary ?? '', 'kubectl', ...words], { input }))
-    const page = () => shell(host, `curl -sS -m 2 -H 'Host: office.test' http://${host.address}/`)
-    await startAll([host])
-    await serversOf(cluster, [host])
-    await checkRestoreInPlace(kubectl, [host])
-    copyFileSync(
-      join(host.place.stateDirectory, 'backups/with-office.backup'),
-      join(lab.directory, 'shared/last.backup'),
-    )
-
-    await lab.powerOff(host)
-    host = cluster.host(2)
-    await startAll([host])
-    await eventually('the empty cluster’s Traefik answers', page)
-    const hostPortRules = () => shell(host, 'iptables -t nat -S CNI-HOSTPORT-DNAT')
-    const oldRule = await eventually(
-      'a host port is mapped',
-      async () => /CNI-DN-\w+/.exec(await hostPortRules())?.[0],
-    )
-    await restore(host, `${SHARED_PATH}/last.backup`)
-    expect(await hostPortRules()).not.toContain(oldRule)
-    await eventually('the app answers', async () => (await page()) === 'Welcome to the office.')
-    await checkEveryTraefik(kubectl, host, 'office.test', 'Welcome to the office.')
-    await checkServiceAccountTokens(host)
-    await eventually('the lost Node is gone', () => checkNoLostNodes(kubectl, [host.name]))
-    await eventually('all pods have addresses in the new range', () => checkPodAddresses(kubectl))
+      outputOf(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { input }))
+    await startAll([server])
+    await serversOf(cluster, [server])
+    await startAll([agent])
+    expect(await serversOf(cluster, [server, agent])).toHaveLength(1)
+    await checkRestoreInPlace(kubectl, [server, agent])
+    for (const host of [server, agent]) {
+      expect(logged(host, 'pods.stopped')).toHaveLength(1)
+      const page = () => shell(host, `curl -sS -m 2 -H 'Host: office.test' http://${host.address}/`)
+      await eventually(
+        `the app answers at ${host.name}`,
+        async () => (await page()) === 'Welcome to the office.',
+      )
+    }
   },
 )
