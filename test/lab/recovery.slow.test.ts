@@ -57,7 +57,7 @@ beforeAll(async () => {
 afterAll(() => cluster.lab.destroy())
 
 it('a drill restores the data, and leaves the address, the bucket and the webhook alone', async () => {
-  const events = { webhook: `https://${cluster.host(4).address}/alerts` }
+  const events = { webhook: `https://${cluster.host(4).address}/alerts`, format: 'ntfy' }
   const token = await newToken(await theProgram(), 1, 'drill')
   const trial = await form(2, {
     token,

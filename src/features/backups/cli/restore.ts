@@ -23,6 +23,8 @@ import { k3sVersion } from '../../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../../core/plan/backup.ts'
 import { stepError } from '../../../core/plan/revisions.ts'
 import { restoreLines } from '../../../core/status/apps/volumes.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
 import type { BackupDocument, TakeoverDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
 import { keyCountText, originText } from './backup-text.ts'
@@ -89,13 +91,22 @@ async function restore(from: string, options: Options, context: Context): Promis
   const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
   for (const note of remarks) context.printNote(plain(note))
   const command = restoreCommand(self.id, backup, takeover, isKept)
-  const affected = await readClusterVolumes(client, status)
-  const volumes = affected === null ? [VOLUMES_UNKNOWN] : restoreLines(affected, Date.parse(backup.at))
+  const volumes = await keptVolumeLines(client, status, backup)
   if (options.yes === true) for (const line of volumes) context.printNote(line)
   const question = [restoreQuestion(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(`${plain(message)}\n${FOLLOW}`)
+}
+
+/** Describes what a restore in the same cluster does to the existing volumes. */
+export async function keptVolumeLines(
+  client: DaemonClient,
+  status: StatusDocument,
+  { at }: BackupDocument,
+): Promise<string[]> {
+  const volumes = await readClusterVolumes(client, status)
+  return volumes === null ? [VOLUMES_UNKNOWN] : restoreLines(volumes, Date.parse(at))
 }
 
 /** Makes the path of a backup file absolute, and leaves a backup's name or URL unchanged. */

@@ -20,7 +20,13 @@ import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { encodeToken } from '../../../core/base/token.ts'
 import { needsRollout } from '../../../core/kubernetes/settings.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
-import { backupArgument, restoreCommand, restoreQuestion, versionStep } from '../../backups/cli/restore.ts'
+import {
+  backupArgument,
+  keptVolumeLines,
+  restoreCommand,
+  restoreQuestion,
+  versionStep,
+} from '../../backups/cli/restore.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
 import type { Missing } from '../core/merge-settings.ts'
 import { missingLines, Progress } from './progress.ts'
@@ -73,7 +79,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
   const token =
     options.tokenFile === undefined ? null : encodeToken(await tokenOfFile(options.tokenFile, context))
   if (!options.dryRun) await progress.untilFormed()
-  context.printNote('Fetching the backup and its images.')
+  context.printNote('Reading the backups.')
   const answer = await client.routes(RECOVERY_ROUTES).prepareRecovery({
     from: from === undefined ? null : backupArgument(from),
     token,
@@ -115,7 +121,9 @@ async function showAndAsk(
   options: Options,
   context: Context,
 ): Promise<void> {
-  const { distribution, cluster, nodes } = await context.connect(options).status()
+  const client = context.connect(options)
+  const status = await client.status()
+  const { distribution, cluster, nodes } = status
   const step = versionStep(backup.version, distribution.version)
   if (step !== null)
     throw new CliError('MUSTER_E_REFUSED', step, 'nothing was changed; see `muster help k3s upgrade`')
@@ -124,12 +132,12 @@ async function showAndAsk(
     lines.length === 0 ? [] : [title, ...lines]
   const volumes =
     backup.cluster === cluster.id
-      ? 'Volumes keep their current data.'
-      : 'Each volume is restored from its newest backup.'
+      ? await keptVolumeLines(client, status, backup)
+      : ['Each volume is restored from its newest backup.']
   const text = [
     plain(restoreQuestion(backup, context.io.now())),
     plain(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
-    ...(takeover ? [volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(plain) : []),
+    ...(takeover ? [...volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(plain) : []),
     ...section('Settings that change:', diffLines(changesBetween(current, wanted))),
     ...section(
       'Images that come back:',
