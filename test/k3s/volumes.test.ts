@@ -133,7 +133,7 @@ describeNeeds(['fake'], 'a volume on an agent', () => {
     await expect.poll(volume, SOON).toBe(404)
     await Promise.all([cluster.lab.powerOff(server), moving])
     await comeBack(server)
-    await expect.poll(till, SOON).toMatchObject({ machine: server.name, outcome: { ok: false } })
+    await expect.poll(till, SOON).toMatchObject({ machine: server.name, order: null, outcome: { ok: false } })
     expect([await volume(), await books(server)]).toEqual([200, 'thursday night'])
     await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
       body: { metadata: { finalizers: [] } },
