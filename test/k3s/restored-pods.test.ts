@@ -1,7 +1,7 @@
 /** A restore restarts all pods, resets the pod network, and deletes the Nodes that match no machine. */
 import { expect } from 'vitest'
 import { checkRestoreInPlace } from '../../lab/k3s/restore-checks.ts'
-import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import { supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { startFakePod } from '../../lab/kubernetes/fake-pod.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -80,7 +80,11 @@ itNeeds(
       expect: 1,
       distribution: 'k3s',
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
-      settings: { bin: testedK3s.binary, args: WITH_ADD_ONS },
+      settings: {
+        bin: testedK3s.binary,
+        args: WITH_ADD_ONS,
+        agent: { args: WITH_ADD_ONS.filter((flag) => flag !== WITHOUT_METRICS) },
+      },
     })
     const { lab } = cluster
     onTestFinished(() => lab.destroy())
