@@ -173,10 +173,9 @@ export async function recover(site: RecoverySite): Promise<{ answered: number; r
       after.some((backup) => backup.id === id),
       `${name} is gone`,
     )
-  await checkNoLostNodes(
-    kubectlOf(site),
-    site.servers.map(({ name }) => name),
-  )
+  // A DaemonSet's Pod object can outlive its deleted Node, until Kubernetes' garbage collector removes the object.
+  const names = site.servers.map(({ name }) => name)
+  await eventually('nothing is left of the lost Nodes', () => checkNoLostNodes(kubectlOf(site), names))
   await checkPodAddresses(kubectlOf(site))
   return { answered, returned }
 }
