@@ -78,8 +78,8 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
   const errors = lines.filter(({ isError }) => isError)
   // First search the entire log for the message that this member was removed from the etcd cluster. The program may log
   // retries for minutes after that message, so a search of only the last lines would miss it.
-  const isLast = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
-  for (const [pattern, cause] of causes.filter(isLast)) {
+  const isRemoval = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
+  for (const [pattern, cause] of causes.filter(isRemoval)) {
     const found = lines.findLast(({ text }) => pattern.test(text))
     if (found !== undefined) return { cause, text: shortened(found.text) }
   }
