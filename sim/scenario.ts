@@ -41,10 +41,10 @@ const QUIET_NETWORK: NetworkPlan = {
   noticeMs: [20],
 }
 
-export function scheduleOf(scenario: Scenario): Schedule {
-  const { expect, machines, faults = [], servers = 'auto', distribution = 'etcd' } = scenario
+export function scheduleOf(story: Scenario): Schedule {
+  const { expect, machines, faults = [], servers = 'auto', distribution = 'etcd' } = story
   return {
-    seed: scenario.seed ?? 1,
+    seed: story.seed ?? 1,
     machines: machines.map((given, i) => ({
       startAt: 0,
       expect,
@@ -61,20 +61,20 @@ export function scheduleOf(scenario: Scenario): Schedule {
       ...CLUSTER,
       servers,
       distribution,
-      k3s: distribution === 'k3s' ? { ...plainKubernetes(), ...scenario.k3s } : null,
-      ...scenario.membership,
+      k3s: distribution === 'k3s' ? { ...plainKubernetes(), ...story.k3s } : null,
+      ...story.membership,
     },
-    settleMs: scenario.settleMs ?? 3_000,
-    network: { ...QUIET_NETWORK, ...scenario.network },
+    settleMs: story.settleMs ?? 3_000,
+    network: { ...QUIET_NETWORK, ...story.network },
     faults: [...faults].sort((a, b) => a.at - b.at),
-    liar: scenario.liar ?? null,
-    ...(scenario.operator === true ? { operator: true } : {}),
-    ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
+    liar: story.liar ?? null,
+    ...(story.operator === true ? { operator: true } : {}),
+    ...(story.hasSlots === true ? { hasSlots: true } : {}),
     crypto: 'symbolic',
     encoded: false,
-    calmAt: scenario.calmAt ?? 1_000,
+    calmAt: story.calmAt ?? 1_000,
     boundMs: 600_000,
-    endAt: scenario.endAt ?? null,
+    endAt: story.endAt ?? null,
   }
 }
 

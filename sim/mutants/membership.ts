@@ -63,7 +63,7 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'membership: a server that was ever silent is dead',
-    file: 'membership/downtime.ts',
+    file: 'membership/silence.ts',
     from: 'members.delete(id)\n      continue\n',
     to: 'continue\n',
   },

@@ -123,12 +123,12 @@ describe('muster k3s upgrade', () => {
   })
 
   it.each([
-    ['a file that is not there', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
+    ['a file that is not there', () => './k3s-gone', 'cannot read the file', 'a k3s release'],
     [
       'a page that a proxy sent',
       () => file('page', '<html>403 Forbidden</html>'),
       'is not a program',
-      'k3s release binary',
+      'a k3s release',
     ],
     [
       'another program',

@@ -8,16 +8,16 @@ import { describe, expect, test } from 'vitest'
 import { scheduleOf } from '../../sim/scenario.ts'
 import { createTrace } from '../../sim/trace.ts'
 import { runSchedule } from '../../sim/world.ts'
-import { scenarios } from './scenarios.ts'
+import { stories } from './scenarios.ts'
 
 const directory = fileURLToPath(new URL('../transcripts/', import.meta.url))
 const isWriting = process.env.MUSTER_WRITE_TRANSCRIPTS === '1'
 
 describe('golden transcripts', () => {
-  test.each(scenarios)('$name', async ({ name, about, scenario }) => {
+  test.each(stories)('$name', async ({ name, about, story }) => {
     const lines: string[] = []
     const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
-    const result = await runSchedule(scheduleOf(scenario), trace)
+    const result = await runSchedule(scheduleOf(story), trace)
     expect(result.violation).toBeNull()
     const text = `${about}\n\n${lines.join('\n')}\n`
     const file = `${directory}${name}.txt`

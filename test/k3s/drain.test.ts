@@ -12,7 +12,7 @@ const Node = z.object({
 })
 const Pods = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
 
-describeNeeds(['fake'], 'a node', () => {
+describeNeeds(['double'], 'a node', () => {
   let machines: K3sMachines
   let server: DistributionNode
   let agent: DistributionNode

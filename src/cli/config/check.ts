@@ -49,11 +49,11 @@ async function checkOwnFile(): Promise<string[]> {
   const judged = document && (await judge(reviewMachineConfig(document), '/'))
   faults.push(...(judged?.faults ?? []))
   if (faults.length > 0) throw new ConfigError(faults)
-  return judged?.warnings.map(errorLine) ?? []
+  return judged?.remarks.map(errorLine) ?? []
 }
 
 function isAboutMachines(file: string): boolean {
-  // Skip pipes and other special files. Reading a pipe here would leave it empty when the configuration is validated.
+  // Read only regular files here, because the content of a pipe cannot be read a second time.
   const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
   return (
     document?.isCloudConfig === true &&

@@ -12,9 +12,12 @@ export function nullIfUnanswered(error: unknown): null {
   throw error
 }
 
-/** Returns the cluster's volumes, or null if the daemon or Kubernetes does not answer. */
-export const readClusterVolumes = async (
+export async function volumeLines(
   client: Pick<DaemonClient, 'volumes'>,
   status: StatusDocument,
-): Promise<readonly Volume[] | null> =>
-  hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []
+  describe: (volumes: readonly Volume[]) => string[],
+): Promise<string[]> {
+  if (!hasKubernetes(status)) return []
+  const volumes = await client.volumes().catch(nullIfUnanswered)
+  return volumes === null ? [VOLUMES_UNKNOWN] : describe(volumes)
+}

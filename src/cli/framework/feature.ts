@@ -1,4 +1,4 @@
-/** Defines how a feature module, such as backups or volumes, extends the CLI. features/cli.ts lists these modules. */
+/** The interface between the CLI and the features. features/cli.ts lists the features. */
 
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -8,8 +8,7 @@ import type { CommandLoaders } from './program.ts'
 
 export interface CliFeature {
   /**
-   * Functions that load the feature's CLI commands, keyed by top-level command name. A loader can also add subcommands
-   * to an existing command.
+   * The feature's command loaders, by top-level command. If that command already exists, the loader adds subcommands.
    */
   readonly commands: CommandLoaders
   /** Returns warnings to show before the user confirms new cluster settings. */

@@ -26,16 +26,14 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly port: number
 }
 
-/**
- * How many cluster members are saved in a new contexts.yaml entry. The CLI learns the other members when it connects.
- */
+/** How many members a new entry in contexts.yaml lists. A few are enough, because any member reports all the others. */
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
   readonly #heard = new Map<NodeId, ConnectedMember>()
-  /** The cluster members that this run of `muster image serve` has saved as trusted machines in contexts.yaml. */
+  /** The members that this command has saved as trusted in contexts.yaml. */
   readonly #trusted = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null
@@ -132,8 +130,7 @@ export class FirstContext {
   }
 
   /**
-   * Returns the path of a private key of the user that the disk image authorizes, or null. Searches the key files that
-   * contexts.yaml names, and the *.pem files in the directory of contexts.yaml.
+   * Finds an operator key that the image authorizes, among the keys in contexts.yaml and the *.pem files next to it.
    */
   #key(): string | null {
     const { contexts, behindSudo } = this.#person

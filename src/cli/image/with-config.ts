@@ -1,6 +1,5 @@
 /**
- * Builds the upload for `muster upgrade --with-config`: the OS image, followed by the OS settings from its
- * cloud-config.
+ * Prepares the file for `muster upgrade --with-config`: the OS image, followed by its cloud-config without `muster:`.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

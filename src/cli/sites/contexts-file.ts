@@ -1,6 +1,6 @@
 /**
- * Reads and updates contexts.yaml, the user's list of clusters, and preserves its comments. The file defines which
- * machines the CLI trusts, so it must be writable only by its owner.
+ * Reads and updates contexts.yaml, the user's list of clusters, and preserves comments in it. The file has no secrets,
+ * but only its owner may write it because it lists the trusted machines.
  */
 import {
   closeSync,
@@ -60,9 +60,8 @@ const siteSchema = z.strictObject({
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
-   * The virtual IP address that the cluster's servers share. contexts.yaml stores it in the `addresses` list, marked
-   * with a YAML comment. A separate key is not possible, because earlier muster releases reject files with unknown
-   * keys.
+   * The virtual IP address that the cluster's servers share. In contexts.yaml it is an item of `addresses` marked with
+   * a YAML comment, because earlier releases would reject a new key.
    */
   readonly shared: string | null
 }
@@ -72,10 +71,7 @@ const fileSchema = z.strictObject({
   contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
 
-/**
- * The expected format of each key in contexts.yaml, for error messages. `entry` and `file` are not real keys: they
- * describe one cluster's entry and the file as a whole.
- */
+/** The expected format of each key, for error messages. `entry` describes a context, and `file` the whole file. */
 const FORMS: Readonly<Record<string, string>> = {
   current: 'the name of a cluster',
   contexts:
@@ -135,8 +131,8 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
 }
 
 /**
- * Returns the index of the cluster's virtual IP in an address list, or -1 if there is none. A list with only one
- * address also yields -1, because callers remove the item at this index and the list must not become empty.
+ * Returns the index of the cluster's virtual IP in an address list, or -1. Returns -1 for a list with only one address,
+ * so that callers never remove the last address.
  */
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
@@ -194,7 +190,7 @@ function parsed(path: string): ParsedFile {
   return { document, current: file.data.current, sites, faulty }
 }
 
-/** How many YAML nesting levels are checked for duplicate keys. This covers every level of a valid contexts.yaml. */
+/** How many YAML nesting levels are checked for duplicate keys. The deepest keys, those of a member, are included. */
 const DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 
@@ -238,10 +234,7 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
   )
 }
 
-/**
- * Call this before editing a YAML document, and call the returned function afterwards. If the edit removed an anchor
- * (`&name`), that function replaces each dangling alias (`*name`) with its former value.
- */
+/** Records the YAML aliases before an edit. The returned function inlines each alias whose anchor the edit removed. */
 function trackAliases(document: Document): () => void {
   const meant = new Map<Alias, unknown>()
   visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })

@@ -25,14 +25,12 @@ const STOPPED_MS = 100
 /** Signals that terminate the process without an `exit` event, and so need their own cleanup handler. */
 const ENDING = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 
-/**
- * Switches the terminal to full-screen mode. With TERM=dumb, each frame is instead printed below the previous frame.
- */
+/** Takes over the terminal. A dumb terminal cannot move its cursor, so each frame is printed below the last. */
 export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolean): FullScreen {
   const { stdin, stdout } = process
   let isOpen = false
   let isClosed = false
-  // `show` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
+  // This also works in an `exit` handler, because writes to a terminal are synchronous.
   const show = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }
@@ -58,11 +56,10 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   }
   const suspend = (): void => {
     restore()
-    // Suspend the whole process group, as Ctrl-Z normally does. Otherwise a parent process such as sudo or npm could
-    // keep running, and the user would not get the shell prompt back.
+    // Signal the whole process group as a terminal would, because sudo or npm may be the parent process.
     process.kill(0, 'SIGTSTP')
-    // Return to full-screen mode even if the process was never suspended. SIGTSTP has no effect without job control, as
-    // in `ssh -t HOST muster top`.
+    // Resume after a delay in case SIGTSTP is ignored, which happens without job control, as in `ssh
+    // -t HOST muster top`.
     setTimeout(resume, STOPPED_MS)
   }
   const resume = (): void => {
@@ -86,7 +83,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   stdin.resume()
   return {
     draw(lines) {
-      // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
+      // A frame that arrives after closing must not overwrite the shell's screen.
       if (isOpen) stdout.write(isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
     },
     close() {

@@ -71,9 +71,7 @@ async function tokenOf(text: string | undefined, options: Options, context: Cont
     )
   }
   if (text !== undefined && text !== '-') {
-    context.printNote(
-      'warning: others can see arguments (ps): pass the token on standard input or with --file',
-    )
+    context.remark('warning: others can see arguments (ps): pass the token on standard input or with --file')
     return tokenOfArgument(text, context)
   }
   const file = text ?? options.file

@@ -21,10 +21,7 @@ import { argumentError, variableError } from './argument-checks.ts'
 
 export const DISTRIBUTION_DEFAULTS = {
   kind: 'k3s',
-  /**
-   * The default flannel backend. VXLAN works on any network, whereas host-gw needs the mesh or a shared layer 2
-   * network.
-   */
+  /** VXLAN works on any network, whereas host-gw needs the mesh or a shared layer 2 network. */
   flannel: 'vxlan',
   kubevip: {
     mode: 'manifest',

@@ -37,10 +37,7 @@ export interface KairosReading {
   meant(key: string): ConfigLocation | null
 }
 
-/**
- * Translates the Kairos blocks to muster settings. A Kairos key is skipped if the equivalent key under `muster:` is
- * set, which the `named` callback reports.
- */
+/** @param named whether `muster:` sets the given key, which then overrides the Kairos equivalent */
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   named: (musterKey: string) => boolean,
@@ -82,9 +79,9 @@ export function readKairosBlocks(
         warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       continue
     }
-    // Treat an empty string as unset, as Kairos does.
+    // Kairos is written in Go, and treats an empty string as unset.
     const isSet = found !== undefined && found.value !== ''
-    const message = isSet ? entry.validate(found.value) : null
+    const message = isSet ? entry.fault(found.value) : null
     if (message !== null)
       errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
     const value = isSet && message === null ? found.value : undefined

@@ -1,4 +1,3 @@
-/** Derives read-only types from zod schemas. */
 import type * as z from 'zod'
 
 /** The output type of a zod schema, made deeply read-only. */

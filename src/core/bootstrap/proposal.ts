@@ -1,7 +1,4 @@
-/**
- * Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1 of
- * docs/protocol.md).
- */
+/** Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1). */
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'

@@ -1,4 +1,4 @@
-/** Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns. */
+/** Schedules `muster run --all`. A machine that is off runs the command when it returns, and blocks no other. */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -23,8 +23,7 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Choose the next machine as if no agent were upgrading its OS. If one is, the command is still reported as due,
-  // which keeps further OS upgrades from starting ahead of it.
+  // Choose the next machine as if no agent were upgrading its OS. The command waits for those agents below.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
@@ -55,8 +54,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
-  // Check the machine as if the disruption lock were free, because rollout-steps.ts already reports a wait for the
-  // lock.
+  // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
   const free = { ...plan, act: null }
-  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
+  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
 }

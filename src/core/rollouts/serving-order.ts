@@ -10,8 +10,7 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The defaults for checking that a machine can run pods. `baselineMs` limits the checks before a change. It must be
- * below DECLINE_MS, or a `muster run` command would give up its disruption lock while waiting for the checks.
+ * The checks before a change (`baselineMs`) must end within DECLINE_MS, or a waiting command would give up its lock.
  */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
@@ -28,7 +27,7 @@ export function tickServingOrder({ state, effects }: Step): void {
 }
 
 /**
- * Schedules the pod checks before and after an OS upgrade. For a rollback they run only before the drain, to detect
+ * Schedules the pod checks around an OS image change. A rollback runs them only beforehand, so that the drain knows
  * whether the machine is already broken.
  */
 function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
@@ -47,8 +46,8 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
 }
 
 /**
- * Schedules the pod checks before and after a `muster run` command. A retry in a rollout reuses the baseline from
- * before the first run, so that damage caused by the first run is still detected.
+ * Schedules the pod checks around a `muster run` command. A resumed rollout compares with the results from before the
+ * command's first run, so that damage from that run does not count as normal.
  */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)

@@ -7,15 +7,13 @@ import type { HostProblem } from '../base/problem.ts'
 
 type Observer = 'core' | 'host'
 
-/** Records when each current problem or wait began, so that the status can show its age. */
+/** Start times, by problem code or by the key of a pending condition. */
 export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set<Observer> }>
 
 /** Returns when the condition began, or `now` if it has not been recorded yet. */
 export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
 
-/**
- * Records the problems and waits (`keys`) that `observer` currently sees, and returns which are new and which ended.
- */
+/** Records all keys that an observer sees now, and returns those that appeared or disappeared since its last call. */
 export function noteSeen(
   clock: SinceClock,
   observer: Observer,
@@ -37,8 +35,8 @@ export function noteSeen(
 }
 
 /**
- * Records when the problems found by the daemon's I/O code began. It is called directly, because the event queue is
- * paused while the disk is full, and that problem would otherwise get no start time.
+ * Records when the host layer's problems began. This bypasses the event queue, which is paused while the disk rejects
+ * writes.
  */
 export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
   noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)

@@ -21,9 +21,9 @@ export interface WebhookPayload {
   readonly body: string
 }
 
-/** The maximum size of an ntfy message. ntfy turns longer messages into attachments (docs.ntfy.sh/publish). */
+/** ntfy turns longer messages into attachments (docs.ntfy.sh/publish, limitations). */
 const NTFY_BYTES_MAX = 4_096
-/** The maximum number of characters in a chat message. Discord rejects longer messages. */
+/** Discord rejects messages with more characters. */
 const CHAT_MAX = 2_000
 
 export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {

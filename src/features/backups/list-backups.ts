@@ -18,10 +18,7 @@ export interface BackupListing {
 
 const LIST_MS = 10_000
 
-/**
- * Merges the backup lists of all sources.
- * @param forbidden servers that this machine may not query because it is an agent; they are listed as unavailable
- */
+/** @param forbidden servers that are reported as unavailable, because this machine is an agent and may not list them */
 export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],
   forbidden: readonly { readonly name: string }[],

@@ -69,8 +69,7 @@ export class Binder {
       }
     }
     signal.throwIfAborted()
-    // Decide which LUKS key slots to keep. Use the latest member list, because a machine that unlocks this disk may
-    // have left the cluster while the key slots were being tested.
+    // Read the membership again, because an unlock server may have left the cluster during this pass.
     const { hasClearKey, drop } = settle(
       { ...clusterView(), tang },
       { bindings, hasClearKey: clearKey !== undefined },
@@ -96,10 +95,7 @@ export class Binder {
     )
   }
 
-  /**
-   * Checks that the LUKS key slot for the recovery key still unlocks the disk. The user's recovery key is not on the
-   * machine, so the check uses a local copy of the key slot's passphrase.
-   */
+  /** Tests the recovery key's slot with the stored passphrase, because the recovery key is not on the machine. */
   async #verifyRecoverySlot(jwe: string): Promise<boolean> {
     if (this.#isFresh(jwe)) return true
     try {

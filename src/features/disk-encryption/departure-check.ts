@@ -6,10 +6,7 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import { type DiskState, departureWarnings } from './core/lock-out.ts'
 import { STATE } from './disk-requests.ts'
 
-/**
- * How long to wait for a member to report its disk encryption state. The timeout is short, because revoking a stolen
- * machine waits for these reports.
- */
+/** The timeout for a member's disk report. It is short because it delays the revocation of a stolen machine. */
 const ANSWER_MS = 5_000
 
 /** Returns the warnings to show before the members in `leaving`, given by ID or name, leave the cluster. */

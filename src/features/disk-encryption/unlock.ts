@@ -43,7 +43,7 @@ export async function unlockWithServers(
       )
     while (!ended.aborted)
   }
-  // Return as soon as one server has unlocked the disk. Aborting the requests to the other servers can take seconds.
+  // Do not wait for the remaining attempts, which can take seconds to abort.
   await Promise.race(attempts.length === 0 ? [null] : attempts.map(retry))
   return opened.signal.aborted
 }

@@ -1,9 +1,9 @@
 /**
- * Decides which muster command a Rollout custom resource requires, and computes its status. This module does no I/O.
+ * Derives muster's commands from a Rollout's spec, and its status from the cluster. This module does no I/O.
  *
- * Each edit of the spec runs at most one command, even if the leader changes. Before sending the command, the leader
- * saves the plan's current index in the resource's status, and derives an idempotency key from that index. A new leader
- * therefore resends the command with the same key, and the duplicate is rejected.
+ * Each generation causes at most one command, even if the leader changes. The plan's index is first written to the
+ * status, and then forms the command's idempotency key. A new leader resends the command, and the plan rejects
+ * duplicates.
  */
 import * as z from 'zod'
 import { assertNever } from '../../core/base/ids.ts'
@@ -28,25 +28,20 @@ export interface RolloutClusterState {
   readonly at: string
 }
 
-/**
- * The results of the steps already run for a Rollout's current spec: preparing the OS image, and sending the resulting
- * command to muster. A result is null until its step has run.
- */
+/** The results of preparing the image and sending the command, for the Rollout's current `metadata.generation`. */
 export interface StepOutcomes {
   readonly image: ImageAnswer | null
   readonly answer: CommandAnswer | null
 }
 
 export interface ReconcileStep {
-  /**
-   * The Rollout's new status. If it has changed, the controller writes it to Kubernetes before running the next step.
-   */
+  /** The status to write before running `next`, if it differs from the stored status. */
   readonly status: RolloutStatus
   readonly next:
     | null
-    /** Tells the controller to prepare this OS image, and then to reconcile again. */
+    /** Prepare this image, and then reconcile again. */
     | { readonly kind: 'image'; readonly wanted: ImageRequest }
-    /** Tells the controller to send this command, and then to reconcile again with the result. */
+    /** Send this command, and then reconcile again with its result. */
     | {
         readonly kind: 'order'
         readonly command: Command
@@ -121,10 +116,7 @@ const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterStat
 
 type WantedAction = 'upgrade' | 'pause' | 'resume' | 'abort' | 'rollback' | 'limit'
 
-/**
- * Returns the action that a Rollout's spec calls for, such as an upgrade. Returns null if there is nothing to do, or if
- * a newer rollout has replaced the one that this resource started.
- */
+/** Returns the action that the spec requires. Null if nothing must change, or a later rollout has taken over. */
 function wantedAction(
   status: RolloutStatus,
   spec: RolloutSpec,
@@ -173,23 +165,19 @@ function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: St
 }
 
 /**
- * Returns the fields of a Rollout's spec that are copied to its status, so that later edits can be detected. Users
- * increment the counter `spec.resume` to continue a halted rollout. The counter is not copied while the spec says
- * Paused, so that an increment during the pause is still detected afterwards.
+ * Returns the spec fields that are copied to the status to detect later edits. `resume` is not copied while the rollout
+ * is paused, so that an increment made during the pause takes effect afterwards.
  */
 const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
   state === 'Paused' ? { state } : { state, resume }
 
-/** Returns the cluster's current rollout if this Rollout resource started it, and otherwise null. */
+/** The rollout that this resource started; null once a later one has started. */
 const ownOf = ({ rollout: number }: RolloutStatus, { rollout }: RolloutClusterState): StatusRollout | null =>
   rollout?.kind === 'os' && rollout.number === number ? rollout : null
 
 const shortHash = (...parts: readonly unknown[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 16)
 
-/**
- * Hashes the spec fields that define which OS image to install. A new rollout starts when this hash changes, so fields
- * such as `maxUnavailable` are left out.
- */
+/** Hashes the fields that identify what a rollout installs. Changing the limits does not start a new rollout. */
 const imagesOf = ({ images, version, architectures, signatures }: RolloutSpec): string =>
   shortHash(images, version, architectures, signatures)
 
@@ -218,9 +206,7 @@ const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UN
 function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
   if (signatures.length > 0 && signatures.length !== references.length)
-    return {
-      refused: `the spec has ${references.length} images but ${signatures.length} signatures: specify one signature per image`,
-    }
+    return { refused: `${references.length} images have ${signatures.length} signatures: give one for each` }
   const source = references.find((word) => /^(?:docker|ref):/.test(word))
   if (source === undefined) {
     const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
@@ -240,7 +226,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
   return { version: version ?? image.version, images: image.images }
 }
 
-const DISTRIBUTION_BUSY = 'waiting for the Kubernetes rollout to finish'
+const DISTRIBUTION_BUSY = 'waiting for the rollout of Kubernetes to end'
 const isDistributionBusy = ({ rollout }: RolloutClusterState): boolean =>
   rollout?.kind === 'distribution' && rollout.state !== 'done'
 
@@ -275,7 +261,7 @@ function begun(
   })
 }
 
-/** Removes `phase` and `message` from a Rollout's status, so that they are recomputed from the rollout's progress. */
+/** Clears the phase and message, so that they are derived from the running rollout. */
 function withoutPhase({ phase: _, message: __, ...status }: RolloutStatus): RolloutStatus {
   return status
 }
@@ -314,8 +300,7 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
   const shown = [...left, ...nodes.filter(({ state }) => state === 'done')].slice(0, NODES_MAX)
   return {
     ...status,
-    // If the latest edit of the spec was rejected, keep showing the phase Refused until the next edit, even though the
-    // rollout of the previous spec continues.
+    // The phase stays Refused until the spec changes again. The earlier rollout continues meanwhile.
     ...(status.phase === 'Refused' ? {} : { phase: PHASES[own.state], message: messageOf(own, status) }),
     ...(target === null ? {} : { target }),
     done: `${done}/${all}`,

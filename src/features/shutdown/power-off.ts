@@ -12,7 +12,10 @@ export interface PowerSwitch {
 }
 
 const COMMAND_MS = 20_000
-/** The upper limit for a service's stop timeout during a shutdown, in seconds. It equals systemd's default. */
+/**
+ * systemd's default stop timeout. Services never get longer than this, even if `muster shutdown
+ * --timeout` would allow it.
+ */
 const STOP_MAX_S = 90
 
 /**
@@ -47,8 +50,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
   }
   return {
     async off(withinMs) {
-      // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any
-      // case.
+      // Power off even if the timeouts cannot be set.
       await limit(withinMs).catch(() => undefined)
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },

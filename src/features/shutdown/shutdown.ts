@@ -30,11 +30,10 @@ export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
 const GOING_POLL_MS = 250
 const RETURNING_POLL_MS = 2_000
 /**
- * How often to look for Nodes that a past shutdown left cordoned, while no shutdown is in progress. Such Nodes can
- * appear at any time, if a user restores a backup that was taken during a shutdown.
+ * The poll interval when no shutdown runs. Polling continues because restoring a backup can bring back cordoned Nodes.
  */
 const IDLE_POLL_MS = 60_000
-/** How long app alerts stay suppressed when the cluster restarts after a shutdown, to give all apps time to start. */
+/** App alerts stay suppressed for this long after a shutdown, because all apps start at once. */
 const APPS_START_MS = 5 * 60_000
 
 export class Shutdown {
@@ -47,10 +46,7 @@ export class Shutdown {
   /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
   #seen: RestartView | null = null
   #heldAt = Number.NEGATIVE_INFINITY
-  /**
-   * Resolves when the shutdown state next changes. The progress stream waits on this promise, so that the CLI receives
-   * the final update before the machine powers off.
-   */
+  /** Resolves at the next change of the shutdown state, so that progress is sent before the machine powers off. */
   #changed = Promise.withResolvers<void>()
 
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
@@ -115,12 +111,11 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
-    // Expire the state of any earlier shutdown first, so that the new request is not merged into it. The periodic check
-    // for expiry may not have run yet.
+    // Expire an earlier shutdown first, because after a stall this request may arrive before the loop has done so.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)
-    // Run a shutdown step immediately, so that the response to this request reports up-to-date progress.
+    // Advance now, so that the response already reports the next stage.
     if (record?.phase === 'going') this.#goingDown().step()
   }
 
@@ -192,8 +187,7 @@ export class Shutdown {
       return GOING_POLL_MS
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
-    // Restart the apps that the last shutdown stopped. A new shutdown request aborts `woken` and ends this wait, so
-    // that a hanging Kubernetes API call cannot delay the new shutdown.
+    // Stop waiting if a new shutdown request arrives, so that a hanging Kubernetes API cannot delay it.
     await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
     this.#seen = { cluster: status().cluster, nodes: members() }

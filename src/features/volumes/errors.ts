@@ -1,4 +1,3 @@
-/** Defines the errors of volume operations. */
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
@@ -12,7 +11,7 @@ export class VolumeError extends HintedError {
   }
 }
 
-/** The error that is thrown if no consistent copy of a volume can be made. */
+/** No consistent copy of the volume can be made. */
 export class InconsistentCopy extends Error {
   override readonly name = 'InconsistentCopy'
 }

@@ -24,10 +24,10 @@ export async function openNetwork(
     privateKey,
     listen: config.listen,
     meshPort: config.meshPort,
-    remembered: readRememberedPeers(config.stateDirectory),
+    remembered: await readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
-      validate: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
+      fault: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
       newest: newestLeaderRecord,
     },
     isMember: driver.isMember,

@@ -1,13 +1,7 @@
 /** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
-import {
-  carriedError,
-  keepCarried,
-  originOptionsOf,
-  undoCarried,
-  updateUnencryptedCopy,
-} from '../../config.ts'
+import { carriedError, keepCarried, undoCarried, updateUnencryptedCopy } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -16,7 +10,7 @@ import { type Distribution, startDistribution } from '../distribution/distributi
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
-import { k3sVersionQuerier } from '../distribution/kubernetes/program/version-query.ts'
+import { k3sVersionQuerier } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
@@ -102,7 +96,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     ...report,
     directory: join(config.stateDirectory, 'content'),
     bytesPerSecond: config.contentRate,
-    origin: originOptionsOf(config),
+    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
   })
   opened.defer(() => content.stop())
   network.onOpen((joined) => {
@@ -145,8 +139,8 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
       releases: {
         source: config.origin.k3s.reveal(),
-        origin: originOptionsOf(config),
-        queryVersions: k3sVersionQuerier({
+        origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+        askHoldings: k3sVersionQuerier({
           status: () => core.driver.status(),
           ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
         }),
@@ -206,10 +200,10 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
 
 export interface SystemParts {
   readonly serving: Serving
-  /** The OS updater, which manages the A/B slots. It is a promise, so that slow OS detection does not delay startup. */
+  /** Startup does not wait for the OS updater, because detecting the OS runs several programs in sequence. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
-  readonly commandWatch: GuardedCommandWatch
+  readonly errands: GuardedCommandWatch
   readonly guardedCommandDrain: GuardedCommandDrain
   readonly guardedCommandOrders: GuardedCommandRunner
 }
@@ -238,7 +232,7 @@ export function startSystemParts(
       admit: (system) => {
         for (const feature of features) feature.checkImage?.(system)
       },
-      check: () =>
+      fault: () =>
         carriedError(
           '/',
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
@@ -271,10 +265,10 @@ export function startSystemParts(
   })
   opened.defer(() => rebooters.stop())
   problems.push(rebooters.problems)
-  const commandWatch = startGuardedCommandWatch({
+  const errands = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
-  opened.defer(() => commandWatch.stop())
+  opened.defer(() => errands.stop())
   const guardedCommandDrain = startGuardedCommandDrain({
     mark: join(config.stateDirectory, 'errand.emptied'),
     drainer,
@@ -296,7 +290,7 @@ export function startSystemParts(
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => guardedCommandOrders.stop())
-  return { serving, slots, rebooters, commandWatch, guardedCommandDrain, guardedCommandOrders }
+  return { serving, slots, rebooters, errands, guardedCommandDrain, guardedCommandOrders }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {
@@ -309,8 +303,8 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // Start the controller that publishes machine names in CoreDNS, even if `names` is off in this machine's
-  // configuration. In that case, the controller removes the entries that this machine published earlier.
+  // Start this controller even if machine names are disabled locally, because this machine may become the leader, which
+  // publishes the names to the cluster DNS.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

@@ -75,7 +75,7 @@ export class Questions {
   }
 
   /** Withdraws the prompts that their machines have stopped repeating. */
-  expire(now: number): void {
+  look(now: number): void {
     for (const [card, { heardAt }] of this.#byMac) if (now - heardAt > EXPIRY_MS) this.withdraw(card)
   }
 }

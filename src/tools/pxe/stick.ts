@@ -30,10 +30,7 @@ const EARLY = `search --no-floppy --set=root --label ${LABEL}
 configfile /muster/grub.cfg
 `
 
-/**
- * Writes a disk image and its installer to a USB stick or a file.
- * @returns the required capacity of the USB stick in bytes @throws DiskError
- */
+/** @returns the required capacity of the USB stick in bytes @throws DiskError */
 export async function makeStick(path: string, options: StickOptions): Promise<number> {
   const { output, signal, onStep } = options
   const isStick = await isDevice(output)

@@ -100,7 +100,7 @@ describe('the machine’s part of a cloud-config', () => {
   ])('takes %j, with remarks on %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineErrors: [],
-      review: { warnings: keys.map((key) => ({ key })) },
+      review: { remarks: keys.map((key) => ({ key })) },
     })
   })
 

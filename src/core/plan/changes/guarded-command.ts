@@ -1,6 +1,6 @@
 /**
  * Grants the disruption lock to guarded commands (`muster run`), so that a manual reboot or system update takes the
- * same lock as a rollout. Only the holder's signed result releases the lock (rule 6 of docs/protocol.md).
+ * same lock as a rollout. Only the holder's signed result releases the lock (rule 6).
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -9,22 +9,19 @@ import { isServer, lockWord, memberOf, type NextPlan, nameOf, type Plan } from '
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
-export interface GuardedCommandError {
-  readonly message: string
+export interface GuardedCommandFault {
+  /** The reason why the command is refused. */
+  readonly fault: string
   readonly hint: string
   readonly later: boolean
 }
 
-export const waitError = (message: string): GuardedCommandError => ({
-  message,
+export const waitError = (fault: string): GuardedCommandFault => ({
+  fault,
   hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
 })
-const permanentError = (message: string, hint: string): GuardedCommandError => ({
-  message,
-  hint,
-  later: false,
-})
+const permanentError = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
 
 interface GuardedCommand {
   readonly node: NodeId
@@ -35,7 +32,7 @@ interface GuardedCommand {
 export function guardedCommandError(
   plan: Plan,
   { node, origin, acceptDowntime }: GuardedCommand,
-): GuardedCommandError | null {
+): GuardedCommandFault | null {
   const { act, voters } = plan
   if (memberOf(plan, node) === undefined)
     return permanentError(
@@ -71,12 +68,12 @@ export function guardedCommandError(
 }
 
 /**
- * Refuses to give the disruption lock to the leader, which must transfer leadership first so that another server can
- * monitor the reboot. A single-server cluster is exempt.
+ * Refuses the lock to the leader, which cannot monitor its own reboot and must first transfer leadership. A sole server
+ * is exempt, and keeps the lock through its reboot.
  */
-export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandError | null =>
+export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
-    ? waitError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
+    ? waitError(`${nameOf(plan, node)} is the leader, and hands over leadership first`)
     : null
 
 /** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */
@@ -89,7 +86,7 @@ export function grantCommandLock(
   return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
 }
 
-/** Releases the disruption lock of an agent that leaves the cluster. This is safe, because agents do not vote. */
+/** Releases the command lock of an agent that leaves the cluster. This is safe, because agents are in no quorum. */
 export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 

@@ -19,8 +19,7 @@ import {
 import { appObjectOf } from './manifest-source.ts'
 
 /**
- * Warns about Kubernetes objects that would be deleted because the new settings change or remove a manifest.
- * @param brought the new manifests that are local files; the content of other new manifests is unknown
+ * Warns about objects that new settings would delete. Only the content of local manifests (`brought`) is known here.
  */
 export async function manifestWarnings(
   current: ClusterSettings,
@@ -54,7 +53,7 @@ export async function manifestWarnings(
       const after = objectsOf(successor.sha256)
       if (before === null) return [unknownDeletions(name)]
       if (after === null)
-        return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
+        return [`Objects of ${name} that its new manifest lacks are deleted, with their volumes.`]
       const app = apps.find((each) => each.name === name)
       return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
     }

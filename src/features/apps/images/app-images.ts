@@ -171,8 +171,5 @@ export class AppImages {
   }
 }
 
-/**
- * Whether this is the extra entry that containerd lists under an image's ID. Layers are freed only once it is deleted
- * too.
- */
+/** The CRI plugin also lists each image under its ID. That entry keeps the layers unless it is deleted too. */
 const isId = ({ name }: StoredImage): boolean => name.startsWith('sha256:')

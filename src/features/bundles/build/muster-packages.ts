@@ -1,7 +1,6 @@
 /**
- * Adds muster's own installation packages to an offline bundle. It looks for this release's packages in the directory
- * of the configuration file. If there are none, it archives the locally installed muster, provided that its CPU
- * architecture matches the bundle's.
+ * Adds muster itself to a bundle. It uses this release's packages if they are next to the configuration, and otherwise
+ * packs the local installation if the architecture matches.
  */
 
 import { createWriteStream, existsSync } from 'node:fs'
@@ -15,7 +14,7 @@ import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Maps GOARCH names to the architecture names of muster's tarballs. */
-const CPU_ARCHITECTURES: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 
 export interface PackageSearch {
   readonly version: string
@@ -31,9 +30,9 @@ export function musterParts({ version, architectures, folders, program }: Packag
   const parts: BundlePart[] = []
   const remarks: string[] = []
   for (const arch of architectures) {
-    const cpu = CPU_ARCHITECTURES[arch]
-    if (cpu === undefined) continue
-    const tarball = `muster-${version}-linux-${cpu}.tar.gz`
+    const processor = PROCESSORS[arch]
+    if (processor === undefined) continue
+    const tarball = `muster-${version}-linux-${processor}.tar.gz`
     const part = (file: string, from: BundlePart['from']): BundlePart => ({
       what: 'muster',
       name: file,
@@ -51,14 +50,14 @@ export function musterParts({ version, architectures, folders, program }: Packag
     const prefix = arch === ownArchitecture() ? prefixOf(program) : null
     if (prefix === null) {
       remarks.push(
-        `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,
+        `muster itself is missing for ${arch}: put ${tarball} beside the configuration, or name its folder with --from`,
       )
       continue
     }
     parts.push(part(tarball, { kind: 'installed', prefix }))
     if (!existsSync(join(prefix, 'lib/muster/carried')))
       remarks.push(
-        `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
+        `the bundle gets muster as it is installed here, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
   }
   return { parts, remarks }

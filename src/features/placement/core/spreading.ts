@@ -12,11 +12,9 @@ import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isKubernetesOwn } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
-/**
- * How long another machine must be available before a pod is evicted, so that pods are not moved to a flapping machine.
- */
+/** Another machine must have been available for this long before a pod is evicted, in case it is flapping. */
 const STEADY_MS = 60_000
-/** How long to wait for an evicted pod's replacement to start before evicting pods of other apps. */
+/** The longest time that a replacement pod which does not start can delay evictions for other apps. */
 const MOVE_MS = 2 * 60_000
 
 export interface SpreadState {
@@ -32,14 +30,16 @@ export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map()
 
 export interface SpreadAction {
   /**
-   * `evict` evicts a pod so that it moves to another machine. `give-up` is used if the replacement pod lands on the
-   * same machine. It annotates that pod, so that later leaders and `muster status` know that eviction does not help.
+   * `give-up` annotates the pod as not movable, so that later leaders and `muster status` know that
+   * eviction did not help.
    */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
 }
 
-/** Whether pods may be evicted for rebalancing. They may not during a rollout or restore, which already moves pods. */
+/**
+ * Whether no rollout or restore is running. Both move pods, so muster evicts no pods for rebalancing in the meantime.
+ */
 export const isCalm = (status: StatusDocument): boolean =>
   machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&
@@ -70,7 +70,7 @@ export function spreadApps(
     crowded.set(key, since)
     if (now - since >= STEADY_MS) due.push({ key, pod, since })
   }
-  // Rebalance the app that has waited longest. On a tie, prefer system pods such as DNS, on which all apps depend.
+  // On a tie, system pods go first, because all apps depend on DNS and the ingress controller.
   const [next] = due.sort(
     (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
   )
@@ -82,7 +82,7 @@ export function spreadApps(
   return { state: { crowded, moves }, actions }
 }
 
-/** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
+/** Whether an eviction is running or due, so that the next check should come soon. */
 export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
   [...moves.values()].some(({ at }) => now - at < MOVE_MS) ||
   [...crowded.values()].some((since) => now - since >= STEADY_MS)

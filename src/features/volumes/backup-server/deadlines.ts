@@ -1,7 +1,4 @@
-/**
- * Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21 of
- * docs/protocol.md).
- */
+/** Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21). */
 import { once } from 'node:events'
 import { durationText } from '../../../core/base/setting-keys.ts'
 import type { LocalVolume } from '../core/record.ts'

@@ -30,8 +30,7 @@ const RENEW_MS = 2_000
 const NO_SIZE = { bytes: 0 }
 const CLEAN_UP_MS = 60_000
 /**
- * A volume move copies the running app's data in passes. It stops the app once a pass takes less than this time, or
- * after AHEAD_PASSES_MAX passes.
+ * A move repeats its copy while the app runs, until one pass takes less than this time or AHEAD_PASSES_MAX is reached.
  */
 const AHEAD_MS = 10_000
 const AHEAD_PASSES_MAX = 4
@@ -171,8 +170,6 @@ export class OrderRun {
     signal: AbortSignal,
   ): Promise<void> {
     const target = livingMachine(this.#server, this.#order.to)
-    // A superseded job must not delete the data that its successor has downloaded.
-    await this.#confirm()
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 
@@ -188,7 +185,7 @@ export class OrderRun {
     if (!store || !from) throw new Error(`${place} no longer has the backup`)
     if (kind !== 'bucket') return { repository: from, snapshot: id }
     work.report(`getting the backup from ${place}`)
-    const repository = await ownRepository(server, this.#volume, work)
+    const repository = await ownRepository(server, claim, work)
     await whileResponding(server, store, claim, work.signal, (responding) =>
       tools.withinRoom(repository.address, 'restore', responding, (signal) =>
         tools.copySnapshots(from, repository, [id], { ...work, signal }),
@@ -227,7 +224,7 @@ export class OrderRun {
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
         throw new VolumeError(
           'the pods that use the volume did not terminate in time',
-          'check `kubectl get pods`. If the pods set nodeName, scale their workload to 0 replicas first',
+          'see `kubectl get pods`; if the app sets nodeName, scale it to 0 first',
         )
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }
@@ -285,8 +282,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // Set the stored step back to `stop`, so that a server that takes over also rolls the operation back. Completing
-      // the operation could lose writes, because the app is about to restart on its old data.
+      // Record a step from which a server that takes over also undoes the operation. Finishing it instead could lose
+      // writes, because the app is about to run on its old data again.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>
@@ -298,11 +295,7 @@ export class OrderRun {
     await this.#end(false, { message: text, hint }, ({ cluster }) =>
       cluster === this.#server.view().cluster
         ? {}
-        : {
-            fault: { message, hint },
-            restoreFailedIn: this.#order.cluster,
-            triedAt: this.#server.clock.now(),
-          },
+        : { fault: { message, hint }, triedAt: this.#server.clock.now() },
     )
   }
 

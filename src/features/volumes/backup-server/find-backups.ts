@@ -51,8 +51,7 @@ export async function backupsHere(
 }
 
 /**
- * Lists a PersistentVolumeClaim's backups. All servers are queried, because each may have its own backup directory.
- * Backups on the servers' own disks are listed before off-site backups.
+ * Asks all servers for a claim's backups, as each may have its own backup directory. Copies on their disks come first.
  */
 export async function findBackups(
   server: BackupServer,

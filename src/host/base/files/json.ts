@@ -1,4 +1,3 @@
-/** Parses JSON text and files that may be invalid. */
 import { readFileSync } from 'node:fs'
 import type { ZodType } from 'zod'
 

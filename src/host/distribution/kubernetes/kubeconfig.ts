@@ -62,13 +62,17 @@ function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwor
         throw noSuchAddress(
           order.kind,
           'vip',
-          'set a virtual IP address with `muster config set address IP`, or use lan, mesh or a host name',
+          'set one with `muster config set address IP`, or use lan, mesh or a name',
         )
       return address
     }
     default:
       if (isIP(address) === 0 && !HOST.test(address))
-        throw noSuchAddress(order.kind, address, 'use lan, mesh, vip, or a server’s host name or IP address')
+        throw noSuchAddress(
+          order.kind,
+          address,
+          'use lan, mesh, vip, or a name or address that reaches a server',
+        )
       return address
   }
 }

@@ -25,7 +25,7 @@ export interface KubernetesPaths {
   readonly data: string
   /** The directory with a server's datastore, CA keys and tokens, which are always moved aside together. */
   readonly server: string
-  /** The path of etcd's data directory. */
+  /** etcd's `data-dir`. */
   readonly etcd: string
   readonly marker: string
   readonly images: string

@@ -22,12 +22,9 @@ export interface PodNamesOptions extends LocalControlPlane {
   readonly log: WriteLog
 }
 
-/**
- * How often to check whether the machines' DNS names have changed. Faster polling would gain little, because an updated
- * ConfigMap takes about a minute to reach CoreDNS.
- */
+/** How often to check for changed names. The kubelet and CoreDNS need another minute to pick up a change anyway. */
 const POLL_MS = 10_000
-/** How often to rewrite the machines' DNS names to CoreDNS even if unchanged, in case its Corefile was overwritten. */
+/** How often unchanged names are reapplied, in case another program has rewritten the Corefile. */
 const REAPPLY_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
@@ -101,7 +98,7 @@ export async function updateCoreDns(
     await api.request('POST', PATH, { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { [KEY]: block } })
   }
   return taken
-    ? 'CoreDNS already has a configuration for the machines’ DNS domain, so muster does not add the machine names'
+    ? 'CoreDNS already has settings for the domain of the machines’ names, and muster leaves them alone'
     : null
 }
 

@@ -63,9 +63,7 @@ export class ReconcileLoop {
     this.#loop.wake()
   }
 
-  /**
-   * Polls faster for a while after a process start or a new desired state, so that the status shows the result soon.
-   */
+  /** Switches to fast polling for a while, because an operator may be waiting for the change. */
   noteChange(): void {
     this.#changedAt = performance.now()
   }

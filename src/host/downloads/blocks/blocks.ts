@@ -42,9 +42,7 @@ export async function idsOf(piece: Uint8Array): Promise<Buffer> {
   return Buffer.concat(ids)
 }
 
-/**
- * Concatenates the blocks of an image piece that the downloading peer needs. The bitmap `lacks` has one bit per block.
- */
+/** Concatenates the blocks that the receiver marked as missing in the bitmap `lacks`. */
 export const lackingIn = (piece: Uint8Array, lacks: Uint8Array): Buffer =>
   Buffer.concat(blocksOf(piece).filter((_, i) => ((lacks[i >> 3] ?? 0) >> (i & 7)) & 1))
 
@@ -67,7 +65,7 @@ export class PieceWithGaps {
     return this.#gaps.length === 0
   }
 
-  /** Fills the next gaps in the piece with received blocks. Returns false if their number or size is unexpected. */
+  /** Copies received blocks into the next gaps. Returns false if their number or size does not fit. */
   fill(lacking: Uint8Array): boolean {
     for (const block of blocksOf(lacking)) {
       const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
@@ -77,7 +75,7 @@ export class PieceWithGaps {
     return lacking.length > 0
   }
 
-  /** Yields the assembled data that has not been read yet, stopping at the first block that is still missing. */
+  /** Yields the unconsumed bytes up to the first missing block, in chunks. */
   *take(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
     while (this.#taken < end) {

@@ -1,4 +1,3 @@
-/** Compares the IP versions that two machines can use. */
 import ipaddr from 'ipaddr.js'
 import { hostOfEndpoint } from './usable-peers.ts'
 

@@ -67,12 +67,11 @@ export function deniedByPolicy(
   error: string,
   { module, logCommand }: PolicyDenial,
 ): MeshError {
-  // A denied `wg show INTERFACE` gets its own hint. The likely cause is that the interface uses wireguard-go, whose
-  // control socket AppArmor does not let `wg` open.
+  // If AppArmor denies `wg show`, the likely cause is wireguard-go's control socket, which the profile does not allow.
   const name = /^wg show (\S+)/.exec(command)?.[1]
   const fix =
     module === 'AppArmor' && name !== undefined
-      ? `if the denied path is the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
+      ? `if it names the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
       : `allow that access in the local ${module} policy`
   return failure(
     'mesh.not-permitted',
@@ -113,7 +112,7 @@ export const toolFailed = (what: string, output: string): MeshError =>
   failure(
     'mesh.failed',
     `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
-    'muster keeps trying; if the problem persists, report it with the output of `ip link` and `wg show`',
+    'muster keeps trying; if the problem stays, look at `ip link` and `wg show`, and report it',
   )
 
 export function problemOf(error: unknown): HostProblem {

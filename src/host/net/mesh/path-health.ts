@@ -10,10 +10,7 @@ import type { WireguardPeer } from './wg.ts'
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
 const UNANSWERED_MS = 2 * POLL_BUSY_MS
-/**
- * A direct path counts as unresponsive when sent data gets no reply within a timeout. Each false alarm doubles that
- * timeout, up to this many times.
- */
+/** The timeout for unanswered data doubles each time a working path is wrongly suspected, up to this many times. */
 const DOUBLINGS_MAX = 3
 /** A direct path's failure count is reset after this many consecutive polls with received data. */
 const HEALTHY_POLLS = 2
@@ -25,7 +22,7 @@ export interface PathHealth {
   readonly receivedBytes: number
   readonly sentBytes: number
   /** How long data sent to the peer has gone unanswered, in milliseconds. */
-  readonly unansweredMs: number
+  readonly silentMs: number
   readonly answered: number
   readonly failures: number
   readonly punchAt: number
@@ -41,13 +38,12 @@ export function nextPathHealth(
   const { receivedBytes = 0, sentBytes = 0 } = seen ?? {}
   if (before === null || before.path !== path) {
     const punchAt = now + PUNCH_MIN_MS
-    const none = { unansweredMs: 0, answered: 0, failures: 0 }
+    const none = { silentMs: 0, answered: 0, failures: 0 }
     return { path, since: now, at: now, receivedBytes, sentBytes, ...none, punchAt }
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
-  // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
+  // Count at most one short poll interval as waiting time, because the data may have been sent just before this poll.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
   // Reset the hole punching backoff after an address change, or once the direct path works again.
@@ -58,29 +54,29 @@ export function nextPathHealth(
     at: now,
     receivedBytes,
     sentBytes,
-    unansweredMs: isAnswered ? 0 : before.unansweredMs + waitedMs,
+    silentMs: isAnswered ? 0 : before.silentMs + waitedMs,
     answered,
     failures: isFresh ? 0 : before.failures,
     punchAt: hasMoved ? now : before.punchAt,
   }
 }
 
-export const isUnresponsive = ({ path, unansweredMs, failures }: PathHealth): boolean =>
-  path === 'direct' && unansweredMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
+export const isSilent = ({ path, silentMs, failures }: PathHealth): boolean =>
+  path === 'direct' && silentMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
 
 /** Whether a relayed path has just exceeded the timeout for unanswered data, so its connection may be dead. */
-export const becameUnresponsive = (before: PathHealth | null, { path, unansweredMs }: PathHealth): boolean =>
-  path === 'relayed' && unansweredMs >= UNANSWERED_MS && (before?.unansweredMs ?? 0) < UNANSWERED_MS
+export const becameUnresponsive = (before: PathHealth | null, { path, silentMs }: PathHealth): boolean =>
+  path === 'relayed' && silentMs >= UNANSWERED_MS && (before?.silentMs ?? 0) < UNANSWERED_MS
 
-export const isDoubtful = ({ path, unansweredMs }: PathHealth): boolean =>
-  unansweredMs > 0 && (path === 'direct' || (path === 'relayed' && unansweredMs < UNANSWERED_MS))
+export const isDoubtful = ({ path, silentMs }: PathHealth): boolean =>
+  silentMs > 0 && (path === 'direct' || (path === 'relayed' && silentMs < UNANSWERED_MS))
 
 export const isPunchingDue = (health: PathHealth, now: number): boolean =>
-  health.path === 'relayed' ? now >= health.punchAt : isUnresponsive(health)
+  health.path === 'relayed' ? now >= health.punchAt : isSilent(health)
 
 export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
   ...health,
-  unansweredMs: 0,
+  silentMs: 0,
   failures: health.failures + 1,
   punchAt: now + Math.min(PUNCH_MIN_MS * 2 ** (health.failures + 1), PUNCH_MAX_MS),
 })

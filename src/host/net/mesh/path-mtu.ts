@@ -15,9 +15,7 @@ export const DISCARD_PORT = 9
 const FULL_BYTES = MTU_DEFAULT - 28
 const LOW_MTU = ['mtu', String(MTU_MIN)]
 
-/**
- * How often an unanswered MTU probe is attempted (3 s each). Retries bridge a brief outage, such as an uplink failover.
- */
+/** The number of MTU probe attempts, of three seconds each. Retries give a path time to switch to another uplink. */
 const TRIES = 3
 /** The retry delay if no MTU probe is answered, for example because a firewall still blocks mesh traffic. */
 const UNREACHABLE_RETRY_MS = 5 * 60_000
@@ -41,7 +39,7 @@ export interface PathMtuOptions {
 export class PathMtu {
   readonly #address: string
   readonly #ports: PathMtuOptions
-  /** The network path (next hop and local uplinks) whose MTU was last probed, or null if a new probe is needed. */
+  /** Identifies the next hop and uplinks for which the MTU was last probed. Null triggers a new probe. */
   #tried: string | null = null
   /** The peer's pod ranges whose routes have a reduced MTU, or null if the peer's MTU is not reduced. */
   #lowMtuRanges: string | null = null
@@ -54,14 +52,10 @@ export class PathMtu {
     this.#ports = ports
   }
 
-  /**
-   * Records the current route to the peer, and probes its MTU if the route has changed or a periodic probe is due.
-   * Routes through a TCP tunnel are not probed, because a tunnel carries packets of any size.
-   */
+  /** Probes the MTU if the route has changed or a probe is due. TCP tunnels carry any size and are not probed. */
   saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
-    // Identify the path by its next hop and this machine's uplinks. A change of either triggers a new MTU probe,
-    // because a backup uplink such as LTE may have a smaller MTU.
+    // Probe again when the uplinks change, because a backup uplink such as LTE may have a smaller MTU.
     const next = by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
     if (next === null) return
     const pathKey = `${next},${this.#ports.uplinks()}`
@@ -97,8 +91,7 @@ export class PathMtu {
     this.#passed = null
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (hasRoute(readKernelRoutes(), name, address)) {
-      // A route with a reduced MTU to this peer already exists. If this is the first probe, an earlier daemon run added
-      // the route, so keep it and skip the probe.
+      // Keep a reduced-MTU route that an earlier run of the daemon added.
       if (isFirst) {
         this.#lowMtuRanges = ''
         return
@@ -115,8 +108,7 @@ export class PathMtu {
         else this.#passed = { at: performance.now(), sentBytes: this.#sentBytes }
         return
       }
-      // The full-size probe was lost. Send a small probe to tell an MTU limit from an outage, and reduce the MTU only
-      // if the small probe is answered.
+      // Reduce the MTU only if small packets still pass, because the whole path may have failed meanwhile.
       if (await isReachable()) return await this.#reduceMtu(pathKey)
     }
     this.#retry(pathKey, UNREACHABLE_RETRY_MS)

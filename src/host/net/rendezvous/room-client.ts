@@ -43,10 +43,7 @@ import { groupByRendezvous } from './rendezvous-addresses.ts'
  * machines have servers in common.
  */
 const RENDEZVOUS_MAX = 3
-/**
- * After token rotations, this machine stays registered at the rendezvous servers under this many old tokens, so that
- * members that missed a rotation can find it. The token in the configuration file is kept in addition.
- */
+/** For how many old network tokens, besides the newest and the configured token, rendezvous sessions stay open. */
 const OLD_ROOMS_MAX = 1
 /** How many of the machines listed by a rendezvous server are dialled. They supply the addresses of the others. */
 const DIALS_MAX = 8
@@ -220,8 +217,7 @@ class Room {
     const take = async (stream: Stream): Promise<void> => {
       await acceptOrReject(stream, async (offered, signal) => {
         await offered.receive(textSchema, signal)
-        // Accept every connection that the rendezvous server relays to us. That is safe, because the libp2p handshake
-        // that follows verifies that the other machine has the network token.
+        // Accept any stream, because the handshake that follows verifies that the other end has the token.
         return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
       })
     }
@@ -268,8 +264,8 @@ class RoomSession {
     try {
       return await requestRelay(name, connection, RELAYED_MAX)
     } catch (error) {
-      // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
-      // requesting the list of other machines. If that request fails too, the client reconnects.
+      // Test the session with a keepalive, because a NAT may have dropped the connection. A failure reopens the
+      // session.
       if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
       throw error
     }

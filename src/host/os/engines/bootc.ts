@@ -113,8 +113,7 @@ export class BootcTool implements SlotTool {
     const { booted, next } = await this.facts()
     if (from !== null && next.slot === from) return
     const { staged, rollbackQueued } = await this.#status()
-    // `bootc rollback` swaps the boot order of the two installed deployments. If the rollback target already comes
-    // first, a swap would select the wrong deployment, so only the staged image is discarded.
+    // `bootc rollback` toggles the boot order. If the order is already right, only discard the staged image.
     const isOrderRight = (rollbackQueued === true) === (booted !== from)
     if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
     else if (staged !== null) await this.#dropStaged()

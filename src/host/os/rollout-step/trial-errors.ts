@@ -2,6 +2,5 @@
 export class OnTrialError extends Error {
   override readonly name = 'OnTrialError'
   readonly code = 'MUSTER_E_ON_TRIAL'
-  readonly hint =
-    'no action is needed: if the error persists, the machine rolls back to the previous system automatically'
+  readonly hint = 'you need not do anything: the previous system boots again by itself'
 }

@@ -23,12 +23,9 @@ import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
-/** How many uploaded files to keep: enough for two upgrades, each with images for two CPU architectures. */
+/** The number of uploads to keep, which allows for two attempts with two architectures each. */
 const UPLOADS_MAX = 4
-/**
- * The disk space needed to convert a container archive, as a multiple of the archive's size. The archive, its layers,
- * the extracted files and the resulting image are all on disk at the same time.
- */
+/** The disk space needed per byte of container archive, for the archive, layers, extracted tree and final image. */
 const CONTAINER_FACTOR = 4
 
 const uploadSchema = z.object({
@@ -56,7 +53,7 @@ export class Uploads {
   readonly #parts: ContentStore
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #open = new Map<string, PartialFile>()
-  /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
+  /** For each delta upload, the latest chunk whose block IDs were received. */
   readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
@@ -137,8 +134,7 @@ export class Uploads {
         await unpacked(packed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null)
-        throw refused('the file size differs from the size declared at the start of the upload')
+      if (piece === null) throw refused('the file size differs from the size that the command declared')
       this.#compared.set(sha256, { offset, piece, index })
       const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
       return { bytes, lacks: piece.lacks.toString('base64') }
@@ -256,10 +252,7 @@ const MAKE_ROOM =
 
 function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the uploaded file')
-  const hint =
-    code === 'MUSTER_E_CONTENT_SPACE'
-      ? MAKE_ROOM
-      : 'check the disk of the receiving machine, and its `dmesg` output'
+  const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
   return new ContentError(code, message, hint, { cause: error })
 }
 

@@ -21,7 +21,7 @@ export class ServerToJoin {
   }
 
   /** The names of the servers that did not respond to the last probe. */
-  get unreachable(): readonly string[] {
+  get silent(): readonly string[] {
     return this.#unreachable
   }
 
@@ -35,15 +35,11 @@ export class ServerToJoin {
       if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
       return
     }
-    // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
-    // would slow down the join.
+    // Delay the first start until the server to join responds, or k3s or k0s would crash and increase its backoff.
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
-  /**
-   * Forgets which servers were reachable, so that they are probed again. It is called when k3s or k0s exits, because
-   * the server through which this node connects may have gone down.
-   */
+  /** Forces a new probe after k3s or k0s has exited, because a failed server may be the cause. */
   askAgain(): void {
     this.#asked = null
   }

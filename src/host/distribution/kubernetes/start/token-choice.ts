@@ -1,7 +1,4 @@
-/**
- * Alternates between the old and the new join token when a server rejects this node's token. During a token rotation
- * either token may be the valid one, because the servers switch one at a time.
- */
+/** Switches between the old and the new token after a rejection, because servers change one by one in a rotation. */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 
 export class TokenChoice {

@@ -6,17 +6,13 @@ import { relayOf } from '../relay/relayed-connection.ts'
 import { DEAD_MS } from './liveness.ts'
 
 const SIMULTANEOUS_MS = 3_000
-/**
- * If two machines have duplicate connections, the machine with the smaller ID closes the extra one after this delay.
- * The delay lets messages in flight arrive.
- */
+/** The machine with the smaller ID closes a duplicate connection after this delay, once messages have drained. */
 const CLOSE_AFTER_MS = 500
 /** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * When a connected peer opens a second connection through a relay, its first connection may be dead, and is pinged with
- * this timeout. Our replies use the first connection until then, so the timeout must be shorter than the time for which
- * the peer waits for a reply ({@link DEAD_MS}).
+ * The ping timeout for an old connection after the peer has opened a new, relayed one. Our replies use the old
+ * connection until the ping fails, so this must be below {@link DEAD_MS}, after which the peer gives up on the new one.
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
@@ -36,7 +32,9 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /** Called when the peer reconnects by a worse route, such as a relay, a sign that the old connection is dead. */
+  /**
+   * Called when the peer opens a worse connection, such as a relayed one, which suggests that the current one is dead.
+   */
   suspected?(peer: string): void
 }
 
@@ -114,7 +112,7 @@ export function preferredConnection<
     Partial<Pick<Connection, 'remoteAddr'>>,
 >(self: string, peer: string, connections: readonly C[]): C | null {
   const all = connections.filter((connection) => connection.status === 'open')
-  // Skip the sorting if there is only one connection or none, because this function runs for every message sent.
+  // This fast path matters because the function runs for every message.
   if (all.length < 2) return all[0] ?? null
   const best = Math.min(...all.map(relayCost))
   const usable = all

@@ -24,8 +24,7 @@ export function startAdaptivePolling(round: () => boolean, busyMs: number, idleM
   next(true)
   return {
     wake: () => {
-      // Switch from the idle to the short polling interval. If the short interval is already in use, do not restart its
-      // timer, because frequent calls would then postpone the poll forever.
+      // Leave a running fast timer alone, so that repeated wakeups cannot postpone the poll.
       if (!isBusy) next(true)
     },
     stop: () => {

@@ -6,7 +6,7 @@ import type { ClusterCaller } from '../../../net/rpc/collect.ts'
 import { itemFrom } from '../../../net/rpc/collect.ts'
 import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
-const versionQuerySchema = z.object({
+const holdingRequestSchema = z.object({
   arch: programRequestSchema.shape.arch,
   /** The k3s version that the requester needs. Null asks for the version that the responder runs by default. */
   version: programRequestSchema.shape.version,
@@ -15,51 +15,48 @@ const versionQuerySchema = z.object({
    */
   isStuck: z.boolean(),
 })
-export type VersionQuery = z.infer<typeof versionQuerySchema>
+export type HoldingRequest = z.infer<typeof holdingRequestSchema>
 
-const versionReportSchema = z.object({
-  /**
-   * The k3s version that the responding machine has. If the request specifies a version, the machine reports that
-   * version only if it has the binary for the requested architecture.
-   */
+const holdingSchema = z.object({
+  /** The k3s version that the responder has. For a requested version, only the requested architecture counts. */
   has: z.string().max(128).nullable(),
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),
   /** The checksum of the requested version's binary, if this server knows it. */
   sha256: programOfferSchema.shape.sha256.nullable(),
 })
-export type VersionReport = z.infer<typeof versionReportSchema>
+export type Holding = z.infer<typeof holdingSchema>
 
-export const EMPTY_VERSION_REPORT: VersionReport = { has: null, chose: null, sha256: null }
+export const NO_HOLDING: Holding = { has: null, chose: null, sha256: null }
 
-export interface VersionResponse {
+export interface Holder {
   readonly id: string
   readonly name: string
   readonly isServer: boolean
   /** The machine's response, or null if it did not respond. */
-  readonly versionReport: VersionReport | null
+  readonly holding: Holding | null
 }
 
 /**
  * Asks the servers which k3s version they have. If `whom` is `members`, the reachable agents are asked too. The
  * leader's response comes first.
  */
-export type QueryVersions = (
-  request: VersionQuery,
+export type AskHoldings = (
+  request: HoldingRequest,
   whom: 'servers' | 'members',
   signal: AbortSignal,
-) => Promise<VersionResponse[]>
+) => Promise<Holder[]>
 
-export const K3S_VERSION_CALL = peerCall({
+export const HOLDING_CALL = peerCall({
   about: 'holding',
-  request: versionQuerySchema,
-  item: versionReportSchema,
+  request: holdingRequestSchema,
+  item: holdingSchema,
   timeoutMs: 15_000,
   isRoutine: true,
 })
 
 export const k3sVersionQuerier =
-  ({ status, ask }: ClusterCaller): QueryVersions =>
+  ({ status, ask }: ClusterCaller): AskHoldings =>
   (request, whom, stopped) => {
     const { self, nodes, cluster } = status()
     const asked = nodes
@@ -71,7 +68,7 @@ export const k3sVersionQuerier =
         id,
         name,
         isServer: role === 'server',
-        versionReport: alive ? await itemFrom(ask, id, K3S_VERSION_CALL, request, stopped) : null,
+        holding: alive ? await itemFrom(ask, id, HOLDING_CALL, request, stopped) : null,
       })),
     )
   }
