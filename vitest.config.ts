@@ -65,7 +65,7 @@ const machine: Project = {
 const NIGHTLY = ['service-managers', 'os-upgrade', 'os-rollback'].map((name) => `test/k3s/${name}.test.ts`)
 const isReal = [process.env.K3S_BIN, process.env.K0S_BIN].some((path) => path !== undefined && path !== '')
 
-/** muster with k3s and k0s, and how they behave where it relies on them: on the doubles, or on K3S_BIN and K0S_BIN. */
+/** muster with k3s and k0s, and how they behave where it relies on them: on the fakes, or on K3S_BIN and K0S_BIN. */
 const k3s: Project = {
   name: 'k3s',
   include: ['test/{k3s,k0s}/**/*.test.ts'],

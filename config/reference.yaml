@@ -178,6 +178,9 @@ muster:
     # s3: https://s3.example.org/backups/shop-12
     # s3_region: us-east-1
     # s3_credentials_file: /etc/muster/s3-keys
+    # Set this to true on all machines of a trial cluster, to practise disaster recovery beside the live cluster. They
+    # then only read the folder and the bucket, ignore `address` in this file, and send no alerts.
+    # drill: false
 
   os:
     # The mechanism that upgrades this machine's operating system. `auto` detects it. The other values are kairos (also

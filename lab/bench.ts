@@ -4,7 +4,7 @@
  */
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
-import { apps, longhorn } from './bench/apps.ts'
+import { apps, longhorn, move } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
@@ -15,6 +15,7 @@ import { k3sEgress, k3sFormation, k3sReplacement } from './bench/k3s.ts'
 import { paths } from './bench/paths.ts'
 import { pods } from './bench/pods.ts'
 import { ready } from './bench/ready.ts'
+import { recovery } from './bench/recovery.ts'
 import type { Bench } from './bench/setting.ts'
 import { staging } from './bench/staging.ts'
 import { throughput } from './bench/throughput.ts'
@@ -39,13 +40,15 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   staging,
   pods,
   apps,
+  move,
   longhorn,
+  recovery,
   volumes,
   updates,
   crowd,
 }
-/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. */
-const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'volumes', 'updates'])
+/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. `move` is part of `apps`. */
+const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'move', 'volumes', 'updates'])
 
 const NAMES = Object.keys(BENCHES).join(', ')
 const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [--link MBIT] [--machines N] [--json]
@@ -60,6 +63,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [-
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`, and \`pods\` needs it.
 \`apps\` needs K3S_BIN, and the release's archive of images in K3S_IMAGES. With CloudNativePG's images there, and its
 packed chart in CNPG_CHART, it measures PostgreSQL too. \`longhorn\` needs its images there, and LONGHORN_CHART.
+\`recovery\` needs K3S_BIN, K3S_IMAGES, SeaweedFS in WEED_BIN, and HELM_BIN.
 EDGEVPN_BIN=/path/to/edgevpn measures that program too, beside \`idle\` and \`throughput\`.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {

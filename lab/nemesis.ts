@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { runCommand } from '../sim/flags.ts'
 import { randomFrom } from '../sim/random.ts'
 import { errorText } from '../src/core/base/error-text.ts'
-import { SILENT_MS } from '../src/core/base/timing.ts'
+import { UNREACHABLE_AFTER_MS } from '../src/core/base/timing.ts'
 import { type Check, check } from './demo/checks.ts'
 import { Narrator } from './demo/narrator.ts'
 import { configuration, newToken } from './machines/configuration.ts'
@@ -60,7 +60,7 @@ interface Report {
  */
 const PATIENCE_MS = 180_000
 /** A little longer than others need to notice a silent node. */
-const LASTING_MS = SILENT_MS + 1_000
+const LASTING_MS = UNREACHABLE_AFTER_MS + 1_000
 /** For a server to return, generously. */
 const CALM_MS = 15_000
 /** For an election, generously. */

@@ -16,7 +16,7 @@ import { type Cut, drawCuts, type Phase } from './sweep/plan.ts'
 import { Site } from './sweep/site.ts'
 
 /** About how long one stage of a start takes. */
-const STAGE_MS = { double: 1_000, real: 5_000 } as const
+const STAGE_MS = { fake: 1_000, real: 5_000 } as const
 
 const say = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)
 
@@ -36,8 +36,8 @@ async function main(args: readonly string[]): Promise<number> {
   for (const [index, hosts] of sizes.entries()) {
     // Each cluster has a seed of its own, so that it can be played alone.
     const own = seed + index
-    say(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the double of k3s'}`)
-    const cuts = drawCuts(randomFrom(own, 'cuts'), hosts, STAGE_MS[real === null ? 'double' : 'real']).filter(
+    say(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the fake k3s'}`)
+    const cuts = drawCuts(randomFrom(own, 'cuts'), hosts, STAGE_MS[real === null ? 'fake' : 'real']).filter(
       ({ step, phase }) => phases.includes(phase) && (step === 'form' || phases.includes(step)),
     )
     const lab = await createLab({

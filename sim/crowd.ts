@@ -101,7 +101,7 @@ function spread(values: readonly number[]): Spread {
 
 function crowdOf(count: number): Schedule {
   const lastAt = 2_000 + count * APART_MS
-  const story = scheduleOf({
+  const scenario = scheduleOf({
     expect: FOUNDERS,
     machines: Array.from({ length: count }, (_, i) =>
       i < FOUNDERS ? {} : { startAt: 2_000 + i * APART_MS },
@@ -123,7 +123,7 @@ function crowdOf(count: number): Schedule {
     ],
     calmAt: lastAt,
   })
-  return { ...story, cluster: { ...story.cluster, maxNodes: 2 * count } }
+  return { ...scenario, cluster: { ...scenario.cluster, maxNodes: 2 * count } }
 }
 
 process.exitCode = await runCommand(USAGE, async (args) => {

@@ -1,5 +1,5 @@
 /**
- * Which peers a machine has and, in stories of several sites, how far they are. As in src/host/net/p2p that
+ * Which peers a machine has and, in scenarios of several sites, how far they are. As in src/host/net/p2p that
  * is known two round trips later, and near peers are left out.
  */
 

@@ -6,7 +6,7 @@ import type { World } from './world.ts'
 
 export function probeKubelets(world: World, from: Machine, effect: Extract<Effect, { kind: 'probe' }>): void {
   const { state } = from
-  const silent = effect.machines.flatMap(({ id }) => {
+  const unanswered = effect.machines.flatMap(({ id }) => {
     const other = world.machineOf(id)
     const answers =
       other?.mesh.isUp() === true && from.mesh.isUp() && world.network.passes(from.index, other.index)
@@ -16,6 +16,6 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
     return answers ? [] : id
   })
   world.at(world.now + PROBE_MS, () => {
-    if (from.state === state) from.handle({ kind: 'probed', at: effect.at, silent })
+    if (from.state === state) from.handle({ kind: 'probed', at: effect.at, unanswered })
   })
 }

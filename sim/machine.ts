@@ -5,9 +5,9 @@
 
 import { assertNever, type Millis, millis, type NodeId } from '../src/core/base/ids.ts'
 import type { Settings } from '../src/core/base/settings.ts'
-import type { FounderLevels } from '../src/core/consensus/level.ts'
+import type { BootstrapLevels } from '../src/core/consensus/level.ts'
 import type { Effect, Event } from '../src/core/events.ts'
-import type { KeptSilence } from '../src/core/membership/silence.ts'
+import type { SavedDowntime } from '../src/core/membership/downtime.ts'
 import { type Durable, levelOfState, type NodeState } from '../src/core/state.ts'
 import { type AddressPart, createAddressPart } from './address.ts'
 import { createAnswers } from './answers.ts'
@@ -113,8 +113,8 @@ export function createMachine(
   let hasFingerprint = true
   let copy: { readonly durable: Durable | null; readonly datastore: DatastoreCopy } | null = null
   let armed: Trap | null = null
-  let silence: KeptSilence | null = null
-  let founderLevels: FounderLevels = []
+  let downtime: SavedDowntime | null = null
+  let bootstrapLevels: BootstrapLevels = []
 
   const clock = (): Millis => {
     const elapsed = world.now - bootedAt
@@ -158,8 +158,8 @@ export function createMachine(
       version: 'sim',
       fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
       boot: errand?.bootId() ?? null,
-      silence,
-      founderLevels,
+      downtime,
+      bootstrapLevels,
       shutdown: shutdown.start(),
       ephemeral: null,
       damaged: null,
@@ -234,7 +234,7 @@ export function createMachine(
   const carryOut = (effects: readonly Effect[]): void => {
     let newest: Durable | null = null
     for (const effect of effects) {
-      if (effect.kind === 'founder-levels') founderLevels = effect.levels
+      if (effect.kind === 'bootstrap-levels') bootstrapLevels = effect.levels
       if (effect.kind === 'persist') newest = effect.durable
     }
     if (newest === null) perform(effects, 0)
@@ -300,12 +300,12 @@ export function createMachine(
     world.trace?.effect(machine, effect)
     switch (effect.kind) {
       case 'persist':
-      case 'founder-levels':
+      case 'bootstrap-levels':
       case 'signs':
       case 'network-secret':
         return
-      case 'silence':
-        silence = effect.silence
+      case 'downtime':
+        downtime = effect.downtime
         return
       case 'send':
         oracles.sent(machine, effect.to, effect.message)
@@ -420,8 +420,8 @@ export function createMachine(
     world.moved()
     disk = createDisk(random, plan.diskMs, world.encoded)
     copy = null
-    silence = null
-    founderLevels = []
+    downtime = null
+    bootstrapLevels = []
     shutdown.wiped()
     hasFingerprint = true
     mesh.wiped()

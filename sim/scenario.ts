@@ -41,10 +41,10 @@ const QUIET_NETWORK: NetworkPlan = {
   noticeMs: [20],
 }
 
-export function scheduleOf(story: Scenario): Schedule {
-  const { expect, machines, faults = [], servers = 'auto', distribution = 'etcd' } = story
+export function scheduleOf(scenario: Scenario): Schedule {
+  const { expect, machines, faults = [], servers = 'auto', distribution = 'etcd' } = scenario
   return {
-    seed: story.seed ?? 1,
+    seed: scenario.seed ?? 1,
     machines: machines.map((given, i) => ({
       startAt: 0,
       expect,
@@ -61,20 +61,20 @@ export function scheduleOf(story: Scenario): Schedule {
       ...CLUSTER,
       servers,
       distribution,
-      k3s: distribution === 'k3s' ? { ...plainKubernetes(), ...story.k3s } : null,
-      ...story.membership,
+      k3s: distribution === 'k3s' ? { ...plainKubernetes(), ...scenario.k3s } : null,
+      ...scenario.membership,
     },
-    settleMs: story.settleMs ?? 3_000,
-    network: { ...QUIET_NETWORK, ...story.network },
+    settleMs: scenario.settleMs ?? 3_000,
+    network: { ...QUIET_NETWORK, ...scenario.network },
     faults: [...faults].sort((a, b) => a.at - b.at),
-    liar: story.liar ?? null,
-    ...(story.operator === true ? { operator: true } : {}),
-    ...(story.hasSlots === true ? { hasSlots: true } : {}),
+    liar: scenario.liar ?? null,
+    ...(scenario.operator === true ? { operator: true } : {}),
+    ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
     crypto: 'symbolic',
     encoded: false,
-    calmAt: story.calmAt ?? 1_000,
+    calmAt: scenario.calmAt ?? 1_000,
     boundMs: 600_000,
-    endAt: story.endAt ?? null,
+    endAt: scenario.endAt ?? null,
   }
 }
 

@@ -86,7 +86,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'address':
       return null
     case 'probed':
-      return `finds silent: the kubelet of ${event.silent.map(nameOf).join(', ') || 'nobody'}`
+      return `finds silent: the kubelet of ${event.unanswered.map(nameOf).join(', ') || 'nobody'}`
     case 'apps':
     case 'errand.wanted':
       return null
@@ -158,8 +158,8 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
     case 'os':
       return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
     case 'signs':
-    case 'silence':
-    case 'founder-levels':
+    case 'downtime':
+    case 'bootstrap-levels':
       return null
     case 'errand-order':
       return effect.order === null

@@ -38,6 +38,7 @@ import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
+export { originOptionsOf } from './config/local/host-settings.ts'
 export { encryptionOf, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {
   carriedError,
@@ -54,7 +55,8 @@ export { isKairos } from './config/reading/config-files.ts'
 export interface NodeConfig extends HostSettings {
   readonly token: Token
   /**
-   * The truncated network tokens that earlier releases misread from the same file, and may have formed a cluster with.
+   * Truncated forms of the configured network token. Earlier releases truncated line-wrapped tokens by mistake, so an
+   * existing cluster may use one of these forms.
    */
   readonly formerTokens: readonly Token[]
   readonly settings: Settings
@@ -62,8 +64,8 @@ export interface NodeConfig extends HostSettings {
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
   /**
-   * Configuration errors that stop a new machine from forming a cluster, or from joining with a token pinned to one
-   * cluster. They are returned here if `mayBeMember` is set, and thrown otherwise.
+   * Configuration errors that stop a new machine from starting, but not an existing cluster member. `readConfig`
+   * returns them in this field if its `mayBeMember` option is set, and throws them otherwise.
    */
   readonly newcomerErrors: readonly ConfigIssue[]
   /** The local manifests that this machine serves to the other machines. */
@@ -88,9 +90,11 @@ export interface ConfigInputs {
    * {@link NodeConfig.newcomerErrors} instead of thrown, so that the member still starts.
    */
   readonly mayBeMember?: boolean
-  /** The configuration is for other machines, so the files that it refers to may be missing on this machine. */
+  /**
+   * Set if the configuration is meant for other machines. Files that it refers to may then be missing on this machine.
+   */
   readonly isForOthers?: boolean
-  /** When building a disk image: the manifests read from the image's root file system so far, by absolute path. */
+  /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
@@ -186,8 +190,8 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       withPasteHint(error, texts),
     ),
     manifests: localManifests,
-    // Treat the manifest list as unset if a manifest is missing or invalid, because an incomplete list cannot be
-    // compared with the cluster's list.
+    // List the settings that the files leave unset. The manifest list also counts as unset if a manifest failed to
+    // load. Otherwise muster would compare the incomplete list with the cluster's list, and report a false difference.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),

@@ -16,9 +16,7 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   const { runs, say } = bench
   const parts = realParts(process.env)
   if (parts === null) {
-    say(
-      'apps: left out, for the double runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images',
-    )
+    say('apps: left out, for the fake runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images')
     return []
   }
   const chart = fileIn(process.env, 'CNPG_CHART', constants.R_OK)
@@ -36,6 +34,17 @@ export async function apps(bench: Bench): Promise<Figure[]> {
     figures.push(...(await rebootAll(shop, say)), ...(await shutDownAndStart(shop, say)))
     return chart === null ? figures : [...figures, ...(await booksRowsLost(shop))]
   })
+}
+
+/** Measures only the backup and move of 2 GB, which `apps` includes. */
+export async function move(bench: Bench): Promise<Figure[]> {
+  const parts = realParts(process.env)
+  if (parts === null) {
+    bench.say('move: skipped, because it needs K3S_BIN and K3S_IMAGES')
+    return []
+  }
+  await installMissing('pods', bench.say)
+  return await withShop(bench, parts, (shop) => shop.open().then(() => saveAndMove(shop, bench.say)))
 }
 
 export async function longhorn(bench: Bench): Promise<Figure[]> {

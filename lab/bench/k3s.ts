@@ -154,7 +154,7 @@ export async function k3sEgress(bench: Bench): Promise<Figure[]> {
   ]
 }
 
-/** A script that starts the double, padded to the size of k3s. The shell reads no further than `exec`. */
+/** A script that starts the fake, padded to the size of k3s. The shell reads no further than `exec`. */
 async function largeProgram(lab: Lab): Promise<{ path: string; size: number }> {
   await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION })
   const path = join(lab.directory, 'large')

@@ -1,5 +1,5 @@
 /**
- * The Kubernetes of a benchmark: by default the double of k3s, which waits as long as k3s does, but computes
+ * The Kubernetes of a benchmark: by default the fake k3s, which waits as long as k3s does, but computes
  * nothing. K3S_BIN or K0S_BIN names the real program, which then runs with kubelets.
  */
 import { constants } from 'node:fs'

@@ -19,7 +19,7 @@ export async function pods(bench: Bench): Promise<Figure[]> {
   const kubernetes = kubernetesOf(process.env)
   const { kind, isReal, settings } = kubernetes
   if (!isReal) {
-    bench.say('pods: left out, for the doubles run none; K3S_BIN or K0S_BIN names a real program')
+    bench.say('pods: left out, for the fakes run none; K3S_BIN or K0S_BIN names a real program')
     return []
   }
   await installMissing('pods', bench.say)

@@ -40,7 +40,7 @@ export interface Hardware extends Board {
 /**
  * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
  * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A machine with muster, k3s'
- * double and etcd fills 500 MiB. With 256 it translated all of that again and again, and lost its leader every few seconds.
+ * fake and etcd fills 500 MiB. With 256 it translated all of that again and again, and lost its leader every few seconds.
  */
 const emulation = (hardware: Hardware): readonly string[] => [
   '-accel',

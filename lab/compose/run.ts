@@ -44,7 +44,7 @@ async function main(options: ComposeOptions): Promise<boolean> {
         const clone = new Clone(join(directory, 'clone'), engine)
         await clone.checkOut()
         const hasPods = await doWithoutInternet(clone.directory, process.env)
-        console.log(`with ${hasPods ? 'the real k3s' : 'the double of k3s, without pods'}`)
+        console.log(`with ${hasPods ? 'the real k3s' : 'the fake k3s, without pods'}`)
         await playPage(checks, clone, { isShort: options.isShort, hasPods })
       })
     }
@@ -96,9 +96,7 @@ async function playLab(
 
 async function programOfK3s({ binary }: K3s, directory: string): Promise<string> {
   if (binary !== null) return binary
-  process.stdout.write(
-    'k3s itself is not here: a double takes its place (--k3s-bin PATH takes the real one)\n',
-  )
+  process.stdout.write('k3s itself is not here: a fake takes its place (--k3s-bin PATH takes the real one)\n')
   return installK3s(join(directory, 'k3s'), { version: 'v1.33.10+k3s1', node: NODE_IN_IMAGE })
 }
 

@@ -23,30 +23,30 @@ const OUTAGE_MAX_MS = 15_000
 const WAITING = { timeoutMs: 300_000, everyMs: 2_000 }
 
 export async function playPage(checks: Checks, clone: Clone, options: ScenarioOptions): Promise<void> {
-  const story = new Scenario(clone, options)
+  const scenario = new Scenario(clone, options)
   const more: Claim[] = [
-    ['k3s was downloaded once', () => story.downloadedOnce()],
-    ['a machine without its cable changes nothing, and comes back', () => story.pullCable()],
-    ['a dead server is replaced under its name', () => story.replace()],
-    ['two more machines join as agents', () => story.addTwo()],
+    ['k3s was downloaded once', () => scenario.downloadedOnce()],
+    ['a machine without its cable changes nothing, and comes back', () => scenario.pullCable()],
+    ['a dead server is replaced under its name', () => scenario.replace()],
+    ['two more machines join as agents', () => scenario.addTwo()],
   ]
   const claims: Claim[] = [
-    ['one command builds the image, and ends when the shop answers', () => story.up()],
-    ['three servers have the names of their services, and no remark', () => story.hasNoRemark()],
-    ['kubectl works from the host', () => story.useKubectl()],
-    ['the page opens from the host, in one browser only', () => story.openPage()],
-    ['shop, kubectl and page outlive the leader, which comes back as itself', () => story.killLeader()],
+    ['one command builds the image, and ends when the shop answers', () => scenario.up()],
+    ['three servers have the names of their services, and no remark', () => scenario.hasNoRemark()],
+    ['kubectl works from the host', () => scenario.useKubectl()],
+    ['the page opens from the host, in one browser only', () => scenario.openPage()],
+    ['shop, kubectl and page outlive the leader, which comes back as itself', () => scenario.killLeader()],
     ...(options.isShort ? [] : more),
-    ['the token is in no log, image or setting of a container', () => story.keepsToken()],
-    ['down keeps the cluster and its data', () => story.downAndUp()],
-    ['too little memory and too few rights are said in words', () => story.refuses()],
-    ['the shop answered again within 15 s of the kill', () => story.answeredInTime()],
+    ['the token is in no log, image or setting of a container', () => scenario.keepsToken()],
+    ['down keeps the cluster and its data', () => scenario.downAndUp()],
+    ['too little memory and too few rights are said in words', () => scenario.refuses()],
+    ['the shop answered again within 15 s of the kill', () => scenario.answeredInTime()],
   ]
   let holds = true
   // Each step builds on the one before.
   for (const [name, play] of claims) holds &&= await checks.check(name, play)
-  if (!holds) console.log(await story.describe())
-  await checks.check('down --volumes leaves nothing', () => story.leavesNothing())
+  if (!holds) console.log(await scenario.describe())
+  await checks.check('down --volumes leaves nothing', () => scenario.leavesNothing())
   if (holds && !options.isShort)
     await checks.check('every command of the page was typed', async () => {
       const left = commandsIn(PAGE).filter(({ place, text }) => place === 'block' && !clone.typed.has(text))

@@ -17,7 +17,7 @@ const IMAGES = '/var/lib/rancher/k3s/agent/images'
 
 const MIRROR = "http.createServer((_, answer) => answer.end(fs.readFileSync('/k3s'))).listen(80)"
 
-/** The double runs no pods. This answers where the Ingress would, so that the proxy has something to find. */
+/** The fake runs no pods. This answers where the Ingress would, so that the proxy has something to find. */
 const WITH_SHOP = `
 node -e "http.createServer((_, answer) => answer.end('Welcome to the shop.')).listen(80)" &
 exec sh /opt/compose/node.sh`

@@ -94,7 +94,7 @@ function k3sSettings({ binary, hasKubelets }: K3s): Readonly<Record<string, unkn
 
 function k3sNotChecked({ binary, hasKubelets }: K3s): string[] {
   if (binary === null)
-    return ['k3s itself: the download failed, so a double takes its place (--k3s-bin PATH takes a real one)']
+    return ['k3s itself: the download failed, so a fake takes its place (--k3s-bin PATH takes a real one)']
   return hasKubelets
     ? ['pods, whose images would come from a registry']
     : [

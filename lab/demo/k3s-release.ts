@@ -18,14 +18,14 @@ import type { Narrator } from './narrator.ts'
 /** The next run needs no internet. */
 const CACHE = join(import.meta.dirname, '../../node_modules/.cache/muster-demo')
 
-/** Falls back to the double, and says why. */
+/** Falls back to the fake, and says why. */
 export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
   if (k3s.binary !== null) return k3s
   try {
     const binary = await download((line) => narrator.say(line))
     return { binary, hasKubelets: process.env.K3S_NODES === '1' }
   } catch (error) {
-    narrator.say(narrator.warn(`a double takes the place of k3s: ${errorText(error)}`))
+    narrator.say(narrator.warn(`a fake takes the place of k3s: ${errorText(error)}`))
     return k3s
   }
 }

@@ -27,7 +27,7 @@ export const USAGE = `usage: npm run demo -- [--nodes N] [--json] [--chaos] [--r
   --loopback   on addresses of the loopback network, as without root: no mesh, no cuts
   --clean      ends what --keep left running
   --distribution KIND   etcd (default), or k3s: downloads the release that muster was tested with
-  --k3s-bin PATH        runs this binary instead. Without it, and without internet, a double takes its place
+  --k3s-bin PATH        runs this binary instead. Without it, and without internet, a fake takes its place
 
 K3S_NODES=1 in the environment: a real k3s runs its kubelets, too. Few machines can hold containers in namespaces.`
 

@@ -66,7 +66,7 @@ const network: Network = await startNetwork({
   dht: true,
   isInside: () => false,
   // Nobody checks what the liar answers to look-ups.
-  rules: { fault: () => null, newest: () => 0 },
+  rules: { validate: () => null, newest: () => 0 },
   onMessage: (from, bytes) => {
     const message = decodeMessage(bytes)
     learn(known, message)

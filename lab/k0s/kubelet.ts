@@ -1,5 +1,5 @@
 /**
- * The double's kubelet (pkg/component/worker). It gets a certificate with a bootstrap token, registers its
+ * The fake's kubelet (pkg/component/worker). It gets a certificate with a bootstrap token, registers its
  * Node and sends heartbeats. A worker whose server is gone uses another, as with k0s' node-local load
  * balancing.
  */

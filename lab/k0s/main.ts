@@ -1,5 +1,5 @@
 /**
- * A double of k0s for tests. It behaves like k0s in all that muster relies on (github.com/k0sproject/k0s at
+ * A fake k0s for tests. It behaves like k0s in all that muster relies on (github.com/k0sproject/k0s at
  * dff90cee). Its etcd and its TLS are real, but it runs no containers.
  */
 import { writeFileSync } from 'node:fs'

@@ -85,8 +85,8 @@ async function kubernetes(
   return text(pair.crt + pair.key)
 }
 
-/** Only in the double: signing request, approval and certificate in one call. */
-export const BOOTSTRAP = '/double/bootstrap'
+/** Only in the fake: signing request, approval and certificate in one call. */
+export const BOOTSTRAP = '/fake/bootstrap'
 
 const Joiner = z.object({ node: z.string().min(1), peerAddress: z.url() })
 

@@ -89,7 +89,7 @@ export function configIn(path: string): NodeConfig {
   const parsed = Config.safeParse(given ?? {})
   if (!parsed.success) throw new Fatal(`failed to load node config: ${z.prettifyError(parsed.error)}`)
   const { api, storage, network } = parsed.data.spec
-  if (storage.type !== 'etcd') throw new Fatal('double: it knows no storage but etcd')
+  if (storage.type !== 'etcd') throw new Fatal('fake: it knows no storage but etcd')
   const address = api.address ?? ownAddress()
   return {
     address,

@@ -14,4 +14,4 @@ export type K0sStage =
 
 export type K0sStages = StartStages<K0sStage>
 
-export const k0sStages = (data: string): K0sStages => new StartStages(data, process.env.K0S_DOUBLE)
+export const k0sStages = (data: string): K0sStages => new StartStages(data, process.env.K0S_FAKE)

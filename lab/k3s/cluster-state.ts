@@ -56,7 +56,7 @@ export async function settleBootstrap(state: K3sServerState): Promise<void> {
 }
 
 /** A copy of the CAs in this etcd's bootstrap data. The real program reads them without a running etcd. */
-const noted = (directory: string): string => join(directory, 'db/etcd/double-bootstrap')
+const noted = (directory: string): string => join(directory, 'db/etcd/fake-bootstrap')
 
 export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
   if (existsSync(join(directory, 'db/etcd')))

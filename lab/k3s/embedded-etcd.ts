@@ -266,8 +266,8 @@ const Info = z.object({
 })
 
 const sqliteFile = ({ directory }: ServerSettings): string => join(directory, 'db/state.db')
-/** The double keeps the SQLite file's content in an etcd beside it. */
-const contentOf = (sqlite: string): string => `${sqlite}-double`
+/** The fake keeps the SQLite file's content in an etcd beside it. */
+const contentOf = (sqlite: string): string => `${sqlite}-fake`
 
 /** A server without `cluster-init` uses SQLite. */
 const isOnSqlite = (settings: ServerSettings): boolean => {

@@ -53,7 +53,7 @@ const LOOPBACK_CLIENT = 'https://127.0.0.1:2379'
 
 /** Makes a data directory with one member, as k3s does before a reset. */
 export async function restoreSnapshot(place: EtcdPlace, snapshot: string): Promise<void> {
-  log('info', `double ${baked.version}: restoring ${snapshot}`)
+  log('info', `fake ${baked.version}: restoring ${snapshot}`)
   rmSync(place.dataDirectory, { recursive: true, force: true })
   const peerUrl = `https://${place.address}:2380`
   const args = [

@@ -1,5 +1,5 @@
 /**
- * The flags of k3s v1.35, by command and type. Each is also a key of config.yaml. The double knows all, to
+ * The flags of k3s v1.35, by command and type. Each is also a key of config.yaml. The fake knows all, to
  * refuse the same as k3s, but implements few.
  */
 import { isBefore } from '../kubernetes/baked.ts'

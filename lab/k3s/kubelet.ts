@@ -1,4 +1,4 @@
-/** The double's kubelet: claims the node's name with a password, registers the Node, and sends heartbeats. */
+/** The fake's kubelet: claims the node's name with a password, registers the Node, and sends heartbeats. */
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

@@ -1,5 +1,5 @@
 /**
- * A double of k3s for tests. It behaves like k3s in all that muster relies on. Its etcd and its TLS are real,
+ * A fake k3s for tests. It behaves like k3s in all that muster relies on. Its etcd and its TLS are real,
  * but it runs no containers.
  */
 import { writeFileSync } from 'node:fs'

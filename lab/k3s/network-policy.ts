@@ -1,5 +1,5 @@
 /**
- * The node's network policies (pkg/agent/netpol). The double filters nothing, but exits like k3s if no
+ * The node's network policies (pkg/agent/netpol). The fake filters nothing, but exits like k3s if no
  * interface has the Node's address, as after a restore onto other machines.
  */
 import { networkInterfaces } from 'node:os'

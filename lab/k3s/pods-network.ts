@@ -1,5 +1,5 @@
 /**
- * flannel's interface for the pod network. The double sends nothing through it. Its address is reachable only
+ * flannel's interface for the pod network. The fake sends nothing through it. Its address is reachable only
  * inside the cluster, and muster must not take it for one of this machine's.
  */
 import { spawn } from 'node:child_process'

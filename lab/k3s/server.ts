@@ -190,20 +190,19 @@ function savedToken(directory: string): string {
 }
 
 function checkVersion(settings: ServerSettings): void {
-  const file = join(settings.directory, 'double-version')
+  const file = join(settings.directory, 'fake-version')
   const last = existsSync(file) ? minorOf(readFileSync(file, 'utf8')) : null
   const now = minorOf(baked.version)
   if (last !== null && settings.restorePath === '') {
-    if (now < last) throw new Fatal(`double: these data were served by a later minor than ${baked.version}`)
-    if (now > last + 1)
-      throw new Fatal(`double: ${baked.version} leaves out a minor after what had these data`)
+    if (now < last) throw new Fatal(`fake: these data were served by a later minor than ${baked.version}`)
+    if (now > last + 1) throw new Fatal(`fake: ${baked.version} leaves out a minor after what had these data`)
   }
   writeSynced(file, baked.version)
 }
 
 /** After some seconds k3s' controllers find nodes with a pod CIDR outside of the configured one. */
 async function watchRange({ settings, member }: K3sServerState): Promise<void> {
-  const file = join(settings.directory, 'double-range')
+  const file = join(settings.directory, 'fake-range')
   const range = settings.critical.ClusterIPRange ?? ''
   const first = existsSync(file) ? readFileSync(file, 'utf8') : range
   writeSynced(file, first)

@@ -20,4 +20,4 @@ export type K3sStage =
 export type K3sStages = StartStages<K3sStage>
 
 export const k3sStages = (dataDirectory: string): K3sStages =>
-  new StartStages(dataDirectory, process.env.K3S_DOUBLE)
+  new StartStages(dataDirectory, process.env.K3S_FAKE)

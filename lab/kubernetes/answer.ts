@@ -1,4 +1,4 @@
-/** An HTTP response of the doubles. */
+/** An HTTP response of the fakes. */
 import type { ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'

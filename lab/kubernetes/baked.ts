@@ -1,4 +1,4 @@
-/** What differs between copies of a double: its version, and how fast it runs. */
+/** What differs between copies of a fake: its version, and how fast it runs. */
 import * as z from 'zod'
 
 const Baked = z.object({
@@ -11,9 +11,9 @@ const Baked = z.object({
 export type Baked = z.infer<typeof Baked>
 
 /** `installFake` writes it at the top of the file. */
-declare const DOUBLE: unknown
+declare const FAKE: unknown
 
-export const baked: Baked = Baked.parse(DOUBLE)
+export const baked: Baked = Baked.parse(FAKE)
 
 /** An interval of the real program, at this copy's speed. */
 export const scaled = (ms: number): number => Math.max(20, Math.round(ms * baked.tempo))

@@ -28,7 +28,7 @@ export async function discover(objects: Objects, path: string): Promise<object |
   return resources.length === 0 ? null : { kind: 'APIResourceList', resources }
 }
 
-/** Knows only selectors of the form `a=b,c=d`, and a label's bare key, which asks that it exists. */
+/** Knows only selectors of the form `a=b,c=d`, `a!=b` for fields, and a label's bare key, which asks that it exists. */
 export function selected(items: readonly Kube[], query: URLSearchParams): Kube[] {
   const pairsOf = (name: string): string[][] =>
     (query.get(name) ?? '').split(',').flatMap((pair) => (pair === '' ? [] : [pair.split('=')]))
@@ -38,6 +38,9 @@ export function selected(items: readonly Kube[], query: URLSearchParams): Kube[]
     (item) =>
       pairsOf('labelSelector').every(([key = '', value]) =>
         value === undefined ? key in (item.metadata.labels ?? {}) : item.metadata.labels?.[key] === value,
-      ) && pairsOf('fieldSelector').every(([path = '', value]) => fieldOf(item, path) === value),
+      ) &&
+      pairsOf('fieldSelector').every(([path = '', value]) =>
+        path.endsWith('!') ? fieldOf(item, path.slice(0, -1)) !== value : fieldOf(item, path) === value,
+      ),
   )
 }

@@ -1,4 +1,4 @@
-/** A double's etcd: Debian's, as a child process that dies with its parent, even by SIGKILL. */
+/** A fake's etcd: Debian's, as a child process that dies with its parent, even by SIGKILL. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { scaled } from './baked.ts'
 

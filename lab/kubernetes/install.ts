@@ -1,4 +1,4 @@
-/** Installs a double as one file. Versions differ in their checksums, as real builds do. */
+/** Installs a fake as one file. Versions differ in their checksums, as real builds do. */
 import { chmodSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { build } from 'esbuild'
@@ -7,7 +7,7 @@ export interface Copy {
   readonly version: string
   /** Factor of all intervals, by default 0.1: ten times as fast as the real program. */
   readonly tempo?: number
-  /** Runs the double; by default this process' own. */
+  /** Runs the fake; by default this process' own. */
   readonly node?: string
 }
 
@@ -41,7 +41,7 @@ export async function installFake(
   { version, tempo = 0.1, node = process.execPath }: Copy,
 ): Promise<string> {
   const baked = JSON.stringify({ version, commit: commitOf(version), tempo })
-  const text = `#!${node}\nconst DOUBLE = ${baked}\n${await program(kind)}`
+  const text = `#!${node}\nconst FAKE = ${baked}\n${await program(kind)}`
   mkdirSync(dirname(path), { recursive: true })
   writeFileSync(`${path}.new`, text, { mode: 0o755 })
   chmodSync(`${path}.new`, 0o755)

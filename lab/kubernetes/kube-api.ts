@@ -207,9 +207,10 @@ async function remove(
   const isAtOnce =
     request.url?.endsWith('?gracePeriodSeconds=0') === true ||
     JSON.parse(body || '{}').gracePeriodSeconds === 0
-  if (kind !== PODS || isAtOnce) return state.objects.delete(kind, namespace, name)
+  if (kind !== PODS) return state.objects.delete(kind, namespace, name)
   const pod = await state.objects.get(kind, namespace, name).catch(() => null)
   if (pod?.metadata.finalizers?.length) return state.objects.markForDeletion(name, kind, namespace)
+  if (isAtOnce) return state.objects.delete(kind, namespace, name)
   await endPod(state.objects, namespace, name)
   return state.objects.get(kind, namespace, name).catch(() => Kube.parse({ metadata: { name } }))
 }

@@ -53,7 +53,7 @@ export async function runKubectl(
   }
   const isNodes = words.join(' ') === 'get nodes' && path === null
   if (!isNodes && (words.join(' ') !== 'get' || path === null))
-    return fail(`error: the double knows "get --raw" and "get nodes" only, not: ${args.join(' ')}`)
+    return fail(`error: the fake knows "get --raw" and "get nodes" only, not: ${args.join(' ')}`)
   let text: string
   try {
     text = readFileSync(file, 'utf8')

@@ -96,7 +96,7 @@ export const KINDS: readonly ResourceKind[] = [
   NAMESPACES,
   EVENTS,
   ADDONS,
-  // No controller of the doubles acts on the kinds below. They are only stored.
+  // No controller of the fakes acts on the kinds below. They are only stored.
   namespaced('Service', 'services'),
   namespaced('EndpointSlice', 'endpointslices', '/apis/discovery.k8s.io/v1'),
   namespaced('Lease', 'leases', '/apis/coordination.k8s.io/v1'),

@@ -1,4 +1,4 @@
-/** The part of a kubelet that both doubles share. */
+/** The part of a kubelet that both fakes share. */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -176,7 +176,7 @@ export class Registration {
       const annotations = {
         ...metadata.annotations,
         'kubernetes.io/config.source': 'file',
-        [MIRROR]: 'double',
+        [MIRROR]: 'fake',
       }
       const mirror = {
         ...pod,
@@ -194,7 +194,7 @@ export class Registration {
       .parse(JSON.parse((await this.#api('GET', '/version')).text))
     if (minorOf(baked.version) <= minorOf(gitVersion)) return
     throw new Fatal(
-      `double: a kubelet of ${baked.version} must not be newer than its server, which is ${gitVersion}`,
+      `fake: a kubelet of ${baked.version} must not be newer than its server, which is ${gitVersion}`,
     )
   }
 
@@ -271,7 +271,7 @@ function importedFrom(directory: string): object[] {
       return []
     }
     log('info', `Imported images from ${path}`)
-    return [{ names: [`double/${name}`], sizeBytes: statSync(path).size }]
+    return [{ names: [`fake/${name}`], sizeBytes: statSync(path).size }]
   })
 }
 

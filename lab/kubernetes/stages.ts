@@ -1,12 +1,12 @@
 /**
- * Failures that a test injects into a double, at any time, by `double.json` in the data directory or the file
- * in K3S_DOUBLE or K0S_DOUBLE:
+ * Failures that a test injects into a fake, at any time, by `fake.json` in the data directory or the file
+ * in K3S_FAKE or K0S_FAKE:
  *
  *     { "stages": { "member-added": { "do": "crash" }, "listening": { "do": "wait", "ms": 5000 } }, "api": { "slowMs": 200 } }
  *
  * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `retry` neither, and logs
  * `words` as an error again and again, `wait` continues late.
- * `times` limits how often, over all starts, counted in `double.done` beside the file.
+ * `times` limits how often, over all starts, counted in `fake.done` beside the file.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,7 +40,7 @@ export class StartStages<Stage extends string = string> {
 
   /** @param file instead of the one in the data directory */
   constructor(dataDirectory: string, file: string | undefined) {
-    this.#file = file ?? join(dataDirectory, 'double.json')
+    this.#file = file ?? join(dataDirectory, 'fake.json')
     this.#done = this.#file.replace(/(\.json)?$/, '.done')
   }
 
@@ -51,7 +51,7 @@ export class StartStages<Stage extends string = string> {
   async pass(stage: Stage): Promise<void> {
     const fault = this.orders.stages[stage]
     if (fault === undefined || !this.#count(stage, fault.times)) return
-    log('warning', `double: told to ${fault.do} at ${stage}`)
+    log('warning', `fake: told to ${fault.do} at ${stage}`)
     switch (fault.do) {
       case 'crash':
         process.kill(process.pid, 'SIGKILL')

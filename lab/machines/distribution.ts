@@ -1,4 +1,4 @@
-/** Options for a lab's distribution: etcd, the double of k3s, or a real k3s. */
+/** Options for a lab's distribution: etcd, the fake k3s, or a real k3s. */
 import { accessSync, constants } from 'node:fs'
 import { resolve } from 'node:path'
 import { UsageError } from '../../sim/flags.ts'
@@ -6,10 +6,10 @@ import { UsageError } from '../../sim/flags.ts'
 export const DISTRIBUTION_FLAGS = { distribution: { type: 'string' }, 'k3s-bin': { type: 'string' } } as const
 
 export const DISTRIBUTION_USAGE = `  --distribution KIND   etcd (default), or k3s
-  --k3s-bin PATH        the k3s binary, for --distribution k3s; without it a double takes its place`
+  --k3s-bin PATH        the k3s binary, for --distribution k3s; without it a fake takes its place`
 
 export interface K3s {
-  /** Null for the double. */
+  /** Null for the fake. */
   readonly binary: string | null
   /** For a real k3s. Few computers can run containers in these namespaces. */
   readonly hasKubelets: boolean

@@ -1,4 +1,4 @@
-/** Lets the machines of a lab power themselves off. A double of `poweroff` leaves a file, and the lab halts the machine. */
+/** Lets the machines of a lab power themselves off. A fake `poweroff` leaves a file, and the lab halts the machine. */
 import { chmodSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-/** Real programs instead of doubles, from environment variables. */
+/** Real programs instead of fakes, from environment variables. */
 import { accessSync, constants } from 'node:fs'
 import { resolve } from 'node:path'
 

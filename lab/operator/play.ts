@@ -18,7 +18,7 @@ import { hintsFor, isCalm } from './tidy.ts'
 
 /**
  * The operator's patience is counted in the time that `muster status` takes, so that a busy machine plays the
- * same story more slowly. A command that takes longer than the first goes on in another terminal. After the
+ * same scenario more slowly. A command that takes longer than the first goes on in another terminal. After the
  * second it is interrupted, as it must be with `--watch`.
  */
 const WATCHED = 4

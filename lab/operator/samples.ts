@@ -20,7 +20,7 @@ export const OPERATOR_KEY = `${HOME}/operator.key`
 export const CONTEXT = 'lab'
 /** Made before the first step. */
 export const BACKUP = 'first'
-/** Of the doubles `k3s` and `k3s-next` in {@link FOLDER}, whose checksums are in `sha256sum.txt` there. */
+/** Of the fakes `k3s` and `k3s-next` in {@link FOLDER}, whose checksums are in `sha256sum.txt` there. */
 export const VERSIONS = { k3s: 'v1.33.10+k3s1', 'k3s-next': 'v1.34.1+k3s1' } as const
 
 const configMap = (name: string, motto: string): string =>

@@ -1,5 +1,5 @@
 /**
- * The machines that the random operator works on: real daemons with the double of k3s, at their usual paths.
+ * The machines that the random operator works on: real daemons with the fake k3s, at their usual paths.
  * They have no route out of the lab and no name server, and this computer's root is read-only for them.
  */
 import { writeFileSync } from 'node:fs'

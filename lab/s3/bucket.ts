@@ -115,7 +115,10 @@ export class S3Fake {
     if (this.archived.has(key)) throw new Refusal('InvalidObjectState')
     const [isPart, from = '0', to] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
     const bytes = object.bytes.subarray(Number(from), to === undefined ? undefined : Number(to) + 1)
-    response.writeHead(isPart ? 206 : 200, { 'content-length': bytes.length })
+    response.writeHead(isPart ? 206 : 200, {
+      'content-length': bytes.length,
+      'last-modified': object.at.toUTCString(),
+    })
     if (this.breaks === 0) response.end(bytes)
     else {
       this.breaks -= 1

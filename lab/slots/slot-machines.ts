@@ -1,6 +1,6 @@
 /**
  * Lab machines that boot from A/B slots. muster reboots them with `reboot`, as any machine without systemd. A
- * double of that command records the order on the disk; the lab then cuts the power and switches on again.
+ * fake of that command records the order on the disk; the lab then cuts the power and switches on again.
  * The boot loader chooses a slot, and its system starts the daemon, or fails to.
  */
 import { chmodSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,7 +13,7 @@ import { bootSlots, installSlots, type SlotBoot } from './boot-loader.ts'
 import type { SystemImage } from './system-image.ts'
 
 const TOOL = join(import.meta.dirname, 'tool.sh')
-/** Has the double of `reboot`, before the host's own in PATH. */
+/** Has the fake `reboot`, before the host's own in PATH. */
 const BIN_PATH = `${SHARED_PATH}/bin`
 /** Below `os:`. */
 export const SLOTS_SETTINGS = { slots: 'exec', exec: TOOL } as const

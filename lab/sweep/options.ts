@@ -11,7 +11,7 @@ export const USAGE = `usage: npm run sweep -- [--seed N] [--nodes N,…] [--phas
   --patience S      seconds for each thing that must come true (300; 900 with the real k3s)
   --logs DIR        keeps the logs of a cluster that failed there
 
-K3S_BIN and K3S_BIN_NEXT name two releases of the real k3s; without them the double runs.
+K3S_BIN and K3S_BIN_NEXT name two releases of the real k3s; without them the fake runs.
 MUSTER_LAB_PROGRAM names the bundle of another muster.
 
 exit codes: 0 all clusters came back from all cuts, 1 one did not, 2 wrong usage`

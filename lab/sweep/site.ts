@@ -18,7 +18,7 @@ import type { MusterProgram } from '../machines/program.ts'
 
 export const BUSYBOX = '/usr/bin/busybox'
 export const DEFAULT = '/api/v1/namespaces/default'
-const DOUBLES = { first: 'v1.36.3+k3s1', next: 'v1.36.4+k3s1' } as const
+const FAKES = { first: 'v1.36.3+k3s1', next: 'v1.36.4+k3s1' } as const
 /** Enough for a cut to fall into its unpacking. */
 const PAYLOAD_BYTES = 8 * 1024 * 1024
 
@@ -31,7 +31,7 @@ export interface RealK3s {
 export class Site {
   readonly lab: Lab
   readonly hosts: readonly LabHost[]
-  /** Null for the double. */
+  /** Null for the fake. */
   readonly real: RealK3s | null
   /** Those that have been seen ready. */
   readonly servers = new Set<LabHost>()
@@ -79,7 +79,7 @@ export class Site {
   /** @returns the keys below `distribution` that name it */
   async publishK3s(which: keyof RealK3s) {
     const path =
-      this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: DOUBLES[which] }))
+      this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: FAKES[which] }))
     const version = versionIn(K3S, (await this.#origin.host.exec([path, '--version'])).stdout)
     if (version === null) throw new Error(`${path} does not report a version of k3s`)
     return { version, download: { [ownArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }

@@ -40,7 +40,7 @@ export const PREPARE: Readonly<Record<StepName, (site: Site) => Promise<Step>>> 
     const metadata = { name: 'till', namespace: 'default' }
     const map = { apiVersion: 'v1', kind: 'ConfigMap', metadata }
     const daemonSet = { apiVersion: 'apps/v1', kind: 'DaemonSet', metadata, spec: tillSpec(image) }
-    // The double has no controller for DaemonSets.
+    // The fake has no controller for DaemonSets.
     const manifest = (real === null ? [map] : [map, daemonSet])
       .map((object) => stringify(object))
       .join('---\n')

@@ -109,7 +109,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
       takeTimesOut(state)
       const { replication, durable } = state
       // Only the first entry depends on the founders' levels.
-      if ((durable.certified?.index ?? 0) > 0) state.founderLevels = new Map()
+      if ((durable.certified?.index ?? 0) > 0) state.bootstrapLevels = new Map()
       if (replication.role !== 'candidate') replication.votes.clear()
       const { leadership } = replication
       const led =

@@ -47,9 +47,9 @@ export function takeTimesOut(state: NodeState): void {
   admission.askNext = 0
   admission.toldOut.clear()
   membership.term = term(0)
-  membership.lookAt = millis(FAR)
-  state.silence.members.clear()
-  state.silence.lookAt = millis(FAR)
+  membership.checkAt = millis(FAR)
+  state.downtime.members.clear()
+  state.downtime.checkAt = millis(FAR)
   membership.removal = null
   founding.standAt = millis(FAR)
   founding.backoffMs = 1

@@ -39,7 +39,7 @@ export interface FaultType<F extends { readonly kind: string }> {
   readonly isEverywhere?: true
   /** They must move, or a campaign proves nothing. */
   readonly counters?: readonly string[]
-  /** Without this no seed has the fault by chance: only people, hunts or stories bring it. */
+  /** Without this no seed has the fault by chance: only people, hunts or scenarios bring it. */
   draw?(dice: Dice): F
   strike(scene: FaultScene, fault: F & Aim): void
   /** For shrinking: the fault in a schedule without one machine. Null where nothing is left of it. */

@@ -1,4 +1,4 @@
-/** All of muster's state is gone, and the datastore's data is not. In stories only. */
+/** All of muster's state is gone, and the datastore's data is not. In scenarios only. */
 import type { FaultType } from './fault.ts'
 
 export interface Forget {

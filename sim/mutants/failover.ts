@@ -8,7 +8,7 @@ export const failoverMutants: readonly Mutant[] = [
     plays: 'failover',
     name: 'failover: a silent daemon is enough',
     file: 'failover/witness.ts',
-    from: 'const unreachable = silent.filter(',
+    from: 'const unreachable = unanswered.filter(',
     to: 'const unreachable = probing.request.nodes.filter(',
   },
   {
@@ -22,8 +22,8 @@ export const failoverMutants: readonly Mutant[] = [
     plays: 'failover',
     name: 'failover: a witness does not listen for the daemon',
     file: 'failover/witness.ts',
-    from: 'silent.filter((id) => !isHeardSince(state, id, at))',
-    to: 'silent',
+    from: 'unanswered.filter((id) => !isHeardSince(state, id, at))',
+    to: 'unanswered',
   },
   {
     plays: 'failover',
@@ -44,8 +44,8 @@ export const failoverMutants: readonly Mutant[] = [
     plays: 'failover',
     name: 'failover: nobody waits for the setting',
     file,
-    from: 'since + Math.max(waitMs(state), silentAfterMs(state, id))',
-    to: 'since + silentAfterMs(state, id)',
+    from: 'since + Math.max(waitMs(state), peerTimeoutMs(state, id))',
+    to: 'since + peerTimeoutMs(state, id)',
   },
   {
     plays: 'failover',

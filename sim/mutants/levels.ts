@@ -20,7 +20,7 @@ export const levelMutants: readonly Mutant[] = [
     plays: 'mixed',
     name: 'level: a power cut loses the levels of the founders',
     file: 'node.ts',
-    from: 'new Map(given.founderLevels)',
+    from: 'new Map(given.bootstrapLevels)',
     to: 'new Map()',
   },
   {

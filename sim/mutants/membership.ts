@@ -63,7 +63,7 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'membership: a server that was ever silent is dead',
-    file: 'membership/silence.ts',
+    file: 'membership/downtime.ts',
     from: 'members.delete(id)\n      continue\n',
     to: 'continue\n',
   },

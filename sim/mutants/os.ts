@@ -78,8 +78,8 @@ export const osMutants: readonly Mutant[] = [
     to: '  if (id !== node) return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
-      from: 'export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
-      to: 'export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (look.now >= 0) return null\n',
+      from: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
+      to: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (view.now >= 0) return null\n',
     },
   },
   {
@@ -90,8 +90,8 @@ export const osMutants: readonly Mutant[] = [
     to: '  if (node === id) return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
-      from: 'export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
-      to: 'export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (look.now >= 0) return null\n',
+      from: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
+      to: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (view.now >= 0) return null\n',
     },
   },
   {

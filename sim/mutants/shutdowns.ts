@@ -68,7 +68,7 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     plays: 'shutdowns',
     name: 'shutdown: servers that are off are replaced',
-    file: 'membership/silence.ts',
+    file: 'membership/downtime.ts',
     from: ' || state.shutdown !== null',
     to: '',
     also: {

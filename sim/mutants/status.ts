@@ -35,8 +35,8 @@ export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: a missing leader is nobody’s fault',
     file: 'status/problems.ts',
-    from: '  const silent = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)',
-    to: '  const silent = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
+    from: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)',
+    to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
   },
   {
     name: 'status: nobody says that machines are missing',
@@ -59,7 +59,7 @@ export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: who was heard once is alive for ever',
     file: 'consensus/heartbeats.ts',
-    from: 'return now - heard < silentAfterMs(state, id) ||',
+    from: 'return now - heard < peerTimeoutMs(state, id) ||',
     to: 'return heard >= 0 ||',
   },
 ]

@@ -93,6 +93,14 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: '',
   },
   {
+    name: 'volumes: a move blocks a restore',
+    rule: 21,
+    faults: ['skew'],
+    file: `${JOBS}/place-order.ts`,
+    from: "order.kind === 'move' && isCancellable(order)",
+    to: 'false',
+  },
+  {
     name: 'volumes: a save waits forever for the bucket',
     rule: 21,
     faults: ['bucket'],

@@ -34,9 +34,14 @@ export class FakeKubernetes {
   handle(method: string, url: string, body: unknown): object {
     const [, plural = '', name] = /v1(?:\/namespaces\/[^/]+)?\/(\w+)(?:\/([^?]+))?/.exec(url) ?? []
     const request = (body ?? {}) as StoredObject & { preconditions?: StoredObject['metadata'] }
+    // muster creates its objects in kube-system, without naming the namespace in their metadata.
+    const isSelected = ({ metadata: { namespace = 'kube-system' } }: StoredObject): boolean =>
+      !url.includes(`metadata.namespace%21%3D${namespace}`)
     if (method === 'GET' && name === undefined)
       return {
-        items: [...this.objects].flatMap(([key, object]) => (key.startsWith(`${plural}/`) ? object : [])),
+        items: [...this.objects].flatMap(([key, object]) =>
+          key.startsWith(`${plural}/`) && isSelected(object) ? object : [],
+        ),
       }
     const key = `${plural}/${name ?? request.metadata.name}`
     const current = this.objects.get(key)

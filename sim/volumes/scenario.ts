@@ -161,6 +161,8 @@ export class Scenario {
       const text = errorText(error)
       world.log(`${kind} is refused: ${text}`)
       world.require(21, kind !== 'restore' || !text.startsWith('a save'), 'a save blocks a restore')
+      const isCopying = /^a move .*: (copying|saving|bringing)/.test(text)
+      world.require(21, kind !== 'restore' || !isCopying, 'a move blocks a restore')
     }
   }
 
@@ -184,6 +186,8 @@ export class Scenario {
     world.require(20, order || world.boundTo || world.cluster !== 'first', 'the PersistentVolume is lost')
     const ended = this.#orders.get(outcome?.id ?? '')
     if (ended) this.events.add(`${ended.kind} ${outcome?.ok ? 'succeeded' : 'failed'}`)
+    if (ended && outcome?.message.includes('by a restore'))
+      this.events.add(`${ended.kind} gave way to a restore`)
     if (!this.#isStable || world.cluster !== 'first') return
     const failure = ended && !outcome?.ok ? (outcome?.message ?? '') : ''
     world.require(21, !failure.includes('interrupted'), 'the order of a healthy server is taken over')

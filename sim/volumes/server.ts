@@ -65,6 +65,7 @@ export class SimulatedServer {
     this.#apps = new AppBackups({
       settings: () => ({}),
       destinations: () => [BUCKET],
+      isDrill: () => false,
       async afterAppChange() {
         const id = String(world.datastoreBackups.length)
         world.datastoreBackups.push({
@@ -263,6 +264,7 @@ export class SimulatedServer {
     }
     return {
       requireRoom,
+      readTemplate: () => Promise.reject(new Error('a simulated repository has no files')),
       withinRoom: (_directory, _purpose, signal, job) => requireRoom().then(() => job(signal)),
       listSnapshots: async ({ address }) => [...snapshotsIn(address)],
       readBack: ({ address }, _, { signal }) => this.#transfer(signal, address).then(() => ''),

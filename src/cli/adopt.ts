@@ -23,7 +23,9 @@ export function addAdopt(program: Command, context: Context): void {
   withSocket(withJson(program.command('adopt')))
     .helpGroup(HELP_GROUPS.repair)
     .summary('accept a disk that was moved into this machine')
-    .description('Unblocks a node whose disk was intentionally moved from another machine.')
+    .description(
+      'Confirms that this disk was intentionally moved from another machine, so that the node can start.',
+    )
     .addHelpText('after', HELP)
     .action((options: JsonOption & SocketOption) => adopt(options, context))
 }
@@ -34,7 +36,7 @@ async function adopt(options: JsonOption & SocketOption, context: Context): Prom
     throw new CliError(
       'MUSTER_E_REFUSED',
       message,
-      hint ?? '`muster status` says what this node is waiting for',
+      hint ?? '`muster status` shows what this node is waiting for',
     )
   if (options.json) context.printJson({ ok, message })
   else context.print(plain(message))

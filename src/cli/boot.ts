@@ -51,19 +51,26 @@ const slots = async (): Promise<KairosEngine> => new KairosEngine(await installe
 async function restore(options: RestoreOptions, context: Context): Promise<void> {
   if (!options.yes) {
     requireTerminalOrYes(context.io)
-    await confirm('This writes the recovery system over the system that boots next.', context.io)
+    await confirm(
+      'This overwrites the OS image that boots next with a copy of the recovery system.',
+      context.io,
+    )
   }
   const slot = await (await slots()).restore()
   if (options.json) context.printJson({ ok: true, slot })
   else context.print(`the ${slot} system was reinstalled: run \`reboot\``)
 }
 
-/** Marks the boot as successful. Errors are only printed, because failing would reboot a working machine. */
+/**
+ * Marks the boot as successful. Errors are printed but not thrown, because a failure of this command would reboot a
+ * working machine.
+ */
 async function up({ print }: Context): Promise<void> {
   const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
   const standIn = readStandIn('/')
   if (standIn !== null) print(standIn.message)
-  // Reboot to retry the regular system only if the retry was recorded. An unrecorded retry would repeat forever.
+  // `cameUp()` returns true if the recovery system should reboot to try the normal OS image again. If `cameUp()` fails,
+  // do not reboot: the retry may not have been recorded on disk, so the machine could reboot forever.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))

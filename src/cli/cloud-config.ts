@@ -32,7 +32,7 @@ export function addCloudConfig(program: Command, context: Context): void {
       const machine = {
         root: '/',
         takesLastNetwork: lastNetwork,
-        cards: (await readLinks()).filter(({ kind }) => kind === null),
+        interfaces: (await readLinks()).filter(({ kind }) => kind === null),
         isKnown: () => existsSync(join(stateDirectory(context), 'identity')),
       }
       if (network) return applyNetwork(machine)

@@ -1,4 +1,4 @@
-/** Lists the CLI commands that belong to no feature. `muster up` runs the daemon, and most others are its clients. */
+/** Lists the built-in CLI commands. The modules in src/features register their own commands. */
 
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'

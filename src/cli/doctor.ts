@@ -44,7 +44,10 @@ Examples:
   muster doctor
   muster doctor --config new.yaml && muster up --config new.yaml`
 
-/** Whether the WireGuard interface exists. The interface remains after the daemon stops, and keeps its ports in use. */
+/**
+ * Whether the WireGuard interface exists. The interface outlives the daemon, so its port may be in use without a
+ * daemon.
+ */
 const hasMesh = ({ interfaceName }: NodeConfig): boolean => existsSync(join('/sys/class/net', interfaceName))
 
 export function addDoctor(program: Command, context: Context): void {
@@ -131,7 +134,7 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
     code: 'config.unread',
     severity: 'info',
     message: `${later.join(', ')} changed after the daemon started, and the daemon has not read the changes yet`,
-    hint: 'for settings of this machine, such as discovery, run `systemctl restart muster` (Kubernetes keeps running); for settings of the cluster, run `muster config apply FILE`',
+    hint: 'to apply per-machine settings, run `systemctl restart muster` (Kubernetes keeps running). To apply cluster-wide settings, run `muster config apply FILE`',
   }
   return [{ name: 'daemon', about: '', problems: [problem] }]
 }
@@ -158,7 +161,7 @@ const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise
     }),
   )
 
-/** Groups the cluster's problems: one check for the path to each machine, and one for everything else. */
+/** Converts the cluster's problems to check results: one for the connection to each machine, and one for the rest. */
 function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResult[] {
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
   const paths = others.map((node): CheckResult => {

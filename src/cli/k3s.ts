@@ -75,18 +75,18 @@ async function upgrade(
         : `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`
     await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
     const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
-    if (isSent && options.json !== true) context.remark(binaryText(kind).replace('\n', ' '))
+    if (isSent && options.json !== true) context.printNote(binaryText(kind).replace('\n', ' '))
   }
   if (words.length === 1 && k3sVersion(first) !== null) {
     if (first === running) return await change(settings)
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
     const release = await downloadsOfRelease(settings, edits, context)
-    if (release.remark !== null && kind === 'k0s')
+    if (release.note !== null && kind === 'k0s')
       throw new UsageError(
         `the download URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
         `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
-    if (release.remark !== null && options.json !== true) context.remark(release.remark)
+    if (release.note !== null && options.json !== true) context.printNote(release.note)
     return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
   }
   if (context.cluster() !== null)
@@ -126,7 +126,10 @@ async function upgrade(
   await change(wanted, prepare)
 }
 
-/** Returns the cluster's Kubernetes version. Null during a Kubernetes rollout, or if the configured version differs. */
+/**
+ * Returns the Kubernetes version that the whole cluster runs. Returns null if machines may run different versions:
+ * during a Kubernetes rollout, or if the reported version differs from the configured version.
+ */
 function versionEverywhere(
   { k3s }: ClusterSettings,
   { distribution, rollout }: StatusDocument,

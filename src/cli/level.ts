@@ -35,7 +35,9 @@ export function addLevel(program: CliCommand, context: Context): void {
     )
   withSocket(withJson(level.command('status')))
     .summary('show the format level and which machines need an update')
-    .description('Shows the cluster’s format level, and the machines and slots with an older muster.')
+    .description(
+      'Shows the cluster’s format level, and lists the machines and OS slots that still have an older muster version.',
+    )
     .addHelpText('after', STATUS_HELP)
     .action((options: CommandOptions) => show(options, context))
   withYesOption(withCommandOptions(level.command('raise')))
@@ -58,7 +60,7 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
   if (options.json)
     return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
   const next =
-    level < LEVEL ? `\`muster level raise\` takes it to ${LEVEL}` : 'this muster supports no higher level'
+    level < LEVEL ? `\`muster level raise\` raises it to ${LEVEL}` : 'this muster supports no higher level'
   const lines = [
     `The cluster has format level ${level}; ${next}.`,
     ...(older.length > 0
@@ -76,6 +78,6 @@ async function raise(options: CommandOptions, context: Context): Promise<void> {
     return options.json ? context.printJson({ ok: true, message }) : context.print(message)
   }
   const lines = await checkRaise(LEVEL, options, context)
-  if (options.yes === true) for (const line of lines) context.remark(line)
+  if (options.yes === true) for (const line of lines) context.printNote(line)
   await confirmSendPrint({ verb: 'raise', level: LEVEL }, lines.join('\n'), options, context)
 }

@@ -1,6 +1,6 @@
 /**
- * Implements `muster recover` for a cluster that has permanently lost quorum. After confirmation, it starts a new
- * cluster generation, or confirms a generation that another server proposed.
+ * Implements `muster recover` for a cluster that has permanently lost quorum. The command starts a recovery from the
+ * surviving servers, or confirms a recovery that another server has started.
  */
 
 import type { Command as CliCommand } from 'commander'
@@ -31,7 +31,7 @@ interface Options extends JsonOption, SocketOption {
 const HELP = `
 Use this command only if a majority of the servers or datastore members is permanently lost. If those machines can come
 back, power them on instead. Run the command on a surviving server. It refuses to run while the cluster has quorum, and
-asks for confirmation before it changes anything.
+asks for confirmation before it changes anything. If the datastore must be rebuilt, all pods restart.
 
 With an operator key (--key), run the command once, and the other machines follow. Without a key, repeat it on every
 surviving server and agent. If the other machines have already recovered without this machine, the same command makes it
@@ -69,7 +69,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
-  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.remark(line)
+  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
   if (options.dryRun) {
     if (options.json) context.printJson({ survey })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))

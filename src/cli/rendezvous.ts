@@ -48,12 +48,12 @@ export function addRendezvous(program: Command, context: Context): void {
 
 async function rendezvous(
   { listen, state, protocol }: Options,
-  { io, print, remark }: Context,
+  { io, print, printNote }: Context,
 ): Promise<void> {
   const leaving = io.leaving()
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
   const point = await startRendezvousServer({ state, listen: listen ?? DEFAULTS.listen, protocol })
-  remark(
+  printNote(
     'add one of these addresses to muster.discovery.rendezvous; behind NAT, replace the IP address with the public address:',
   )
   print(point.addresses().map(String).join('\n'))

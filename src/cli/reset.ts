@@ -1,4 +1,6 @@
-/** Implements `muster reset`, which moves the node's state aside and never deletes it (rule 8). */
+/**
+ * Implements `muster reset`, which moves the node's state into a subdirectory. It never deletes data (safety rule 8).
+ */
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -51,7 +53,9 @@ export function addReset(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('reset'))))
     .helpGroup(HELP_GROUPS.repair)
     .summary('reset this machine’s identity and state, without deleting data')
-    .description('Moves this machine’s identity, membership and data aside, so that it starts as a new node.')
+    .description(
+      'Moves this machine’s identity and state into a backup directory, so that the machine starts as a new node.',
+    )
     .option('--state <directory>', 'reset this state directory; its daemon must be stopped')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--yes', 'skip the confirmation prompt')
@@ -74,7 +78,8 @@ async function resetNode(options: Options, context: Context): Promise<string> {
   if (state !== undefined) return resetOffline(pathsOf(resolve(state), options, context), options, context)
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {
-    // With --socket, never fall back to the configured state directory, which may belong to another daemon.
+    // If no daemon is running, return null so that the state directory from the configuration is reset directly. With
+    // --socket, fail instead, because that directory may belong to a different daemon than the user named.
     if (error instanceof NoDaemonError && socket === undefined) return null
     throw error
   })
@@ -129,14 +134,15 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // Warnings about leaving the cluster apply only to agents, because a reset server stays a member until it is removed.
+  // Show the warnings about losing this member, for example for encrypted disks. Only an agent counts as leaving here,
+  // because a server that is reset stays in the member list until the cluster removes it.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
-    context.remark(line)
-  // Skip the volume check for a machine that has not joined, because it would find the volumes of a
-  // member of that name.
+    context.printNote(line)
+  // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
+  // find the volumes of another machine with the same name.
   const volumes =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
-  if (yes) for (const line of volumes) context.remark(line)
+  if (yes) for (const line of volumes) context.printNote(line)
   else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`

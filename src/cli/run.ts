@@ -1,6 +1,6 @@
 /**
- * Implements `muster run`, for operators and for tools such as kured. It requests the disruption lock until a majority
- * grants it, runs the command, and waits until the node is healthy again.
+ * Implements `muster run`, for operators and for tools such as kured. It acquires the disruption lock, which lets only
+ * one server go down at a time. It then runs the command, and waits until the node is healthy again.
  */
 
 import { basename } from 'node:path'
@@ -34,11 +34,15 @@ interface Options extends CommandOptions {
   readonly drain?: true
 }
 
-/** How often the disruption lock is requested again. Frequent requests keep this node's place in the leader's queue. */
+/**
+ * How often `muster run` repeats its request for the disruption lock. The repeated requests also keep this node in the
+ * queue of nodes that are waiting for the lock.
+ */
 const RETRY_MS = 1_000
 const POLL_MS = 250
 /**
- * How long to wait for a granted disruption lock to appear in this node's plan, before assuming it was force-released.
+ * After the leader grants the disruption lock, how long to wait for this node's copy of the plan to show the grant. On
+ * timeout, the node requests the lock again.
  */
 const OWN_LOCK_VISIBLE_MS = 15_000
 /** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
@@ -116,7 +120,7 @@ async function runAll(words: string[], options: Options, context: Context): Prom
   if (parsed.success) {
     await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows the command’s output.`)
+    if (!options.json) context.printNote(`\`muster${cluster} rollout output\` shows the command’s output.`)
     return
   }
   const [issue] = parsed.error.issues
@@ -169,19 +173,19 @@ async function run(words: readonly string[], options: Options, context: Context)
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
     if (isGone)
-      context.remark(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
+      context.printNote(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
     const end: LockEnd = isGone
       ? { returned: false }
       : await waitUntilReleased(request, attempt, settleMs, context)
     const { failedCheck } = end
-    if (failedCheck !== undefined) context.remark(`muster: after the command, ${failedCheck}`)
+    if (failedCheck !== undefined) context.printNote(`muster: after the command, ${failedCheck}`)
     if (options.json) context.printJson({ act: attempt, exitCode, ...end })
     context.end(exitCode === 0 && failedCheck !== undefined ? CHECK_FAILED : exitCode)
   } catch (error) {
     if (!(error instanceof Interrupted)) throw error
     if (options.json)
       context.printJson({ error: { code: 'MUSTER_E_NOT_RUN', message: error.message, hint: '' } })
-    context.remark(`muster: ${error.message}`)
+    context.printNote(`muster: ${error.message}`)
     context.end(INTERRUPTED)
   } finally {
     gated.shut()
@@ -271,7 +275,8 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
 }
 
 /**
- * Waits for this node's disruption lock to appear in the plan. Returns the lock's attempt number, or null on timeout.
+ * Waits until the plan shows that this node holds the disruption lock. Returns the number that identifies this
+ * acquisition of the lock, or null on timeout.
  */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,
@@ -314,7 +319,7 @@ async function explainWait(request: LockRequest, answer: CommandAnswer | null): 
   const isHeld = act !== null && why.includes(`act ${act.attempt} `)
   if (why === request.lastReason) return
   request.lastReason = why
-  request.context.remark(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
+  request.context.printNote(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
 }
 
 interface LockEnd {
@@ -331,7 +336,7 @@ async function waitUntilReleased(
 ): Promise<LockEnd> {
   let failedCheck: string | undefined
   const over = context.io.timeout(settleMs)
-  context.remark(
+  context.printNote(
     `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${attempt}`,
   )
   while (!over.aborted && !stop.aborted) {
@@ -342,7 +347,7 @@ async function waitUntilReleased(
     }
     await pause(POLL_MS, over, stop)
   }
-  context.remark(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
+  context.printNote(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }
 }
 

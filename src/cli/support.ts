@@ -10,7 +10,7 @@ import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
-import { limitConcurrency } from '../host/base/turns.ts'
+import { limitConcurrency } from '../host/base/limit-concurrency.ts'
 import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/support/offline-support.ts'
 import {
   type ConfigOption,
@@ -58,7 +58,7 @@ async function support(
   options: ConfigOption & SocketOption,
   context: Context,
 ): Promise<void> {
-  const { io, print, remark } = context
+  const { io, print, printNote } = context
   const stem = `muster-support-${io.now().toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')}`
   const file = named ?? `${stem}.tar.gz`
   const leaving = io.leaving()
@@ -73,13 +73,13 @@ async function support(
       throw error
     })
   if (status === null) {
-    remark('no daemon answers on this machine, so the archive contains only local diagnostics')
+    printNote('no daemon answers on this machine, so the archive contains only local diagnostics')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
-    // The remote API uses one connection per request, so after a connection error the other machines
-    // can still be queried.
+    // For a remote cluster, a connection error affects only one machine's diagnostics, because each request opens a new
+    // connection. Locally, the same error means that the daemon is gone, so the whole command fails.
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
     const ask = async (node: StatusNode): Promise<void> => {
@@ -88,7 +88,7 @@ async function support(
       } catch (error) {
         if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
         missing.push({ name: node.name, why: error.message })
-        remark(`not in the archive: ${error.message}`)
+        printNote(`not in the archive: ${error.message}`)
       }
     }
     const limited = limitConcurrency(CONCURRENCY)

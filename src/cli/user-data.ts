@@ -58,7 +58,7 @@ function printUserData(file: string, options: Options, context: Context): void {
   if (options.json) context.printJson({ userData: text })
   else context.io.stdout.write(text)
   for (const { severity, message, hint } of config.warnings)
-    context.remark(`${severity}: ${message}; ${hint}`)
+    context.printNote(`${severity}: ${message}; ${hint}`)
   if (config.settings.expect === 1 && config.token.pin === null)
-    context.remark('warning: the token expects one machine, so give this user data to only one machine.')
+    context.printNote('warning: the token expects one machine, so give this user data to only one machine.')
 }

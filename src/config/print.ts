@@ -111,11 +111,14 @@ export function printablePlan(cluster: ClusterSettings): string {
   return `${comments.join('\n')}\n${stringify({ muster }, { lineWidth: 0 })}`
 }
 
-const backupKeys = ({ backups: { schedule, usesDefault, keep, folder, s3 } }: NodeConfig): object => ({
+const backupKeys = ({
+  backups: { schedule, usesDefault, isDrill, keep, folder, s3 },
+}: NodeConfig): object => ({
   ...orNothing({
     every: usesDefault ? null : minutesText(schedule?.everyMs ?? 0),
     at: schedule === null ? null : new Date(schedule.atMs).toISOString().slice(11, 16),
     folder,
+    drill: isDrill || null,
     s3: s3?.address ?? null,
     s3_region: s3?.region ?? null,
     s3_credentials_file: s3?.credentialsFile ?? null,

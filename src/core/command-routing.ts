@@ -92,8 +92,8 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
     return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
-  // A node that is blocked from the cluster still forwards commands that an operator signed. The exception is a machine
-  // running its recovery OS, which sends nothing but problem reports.
+  // A node that is excluded from the cluster (`blocked`) refuses commands, unless they are signed with an operator key.
+  // A machine that has booted its recovery OS refuses signed commands too, because it must not send them to peers.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
     return no(state.blocked.message, state.blocked.hint)
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
@@ -139,7 +139,7 @@ const shortened = (text: string): string =>
 
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // The CLI may already have listed the changed configuration keys in the reason.
+  // The history entry names the changed settings. Do not add them if the CLI has already put them in `why`.
   const isListed = why?.startsWith('changed: ') === true
   const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
@@ -199,7 +199,7 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
   const { state } = step
   const plan = planOf(state)
   const waiting = state.commands.waiting.get(message.id)
-  // Only the node that was asked may answer, and that is always a server.
+  // Accept the answer only from the server to which the command was sent.
   if (plan === null || waiting === undefined || waiting.asked !== from || message.era !== plan.era) return
   state.commands.waiting.delete(message.id)
   const { ok, message: text, hint, later } = message
@@ -261,7 +261,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     return
   }
   if (isTooEarly(step, plan, ordered.command)) return
-  // Do not raise the format level while a change is pending, because that change may admit an older release.
+  // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
   const resolved = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
   if ('ok' in resolved) {
@@ -372,7 +372,7 @@ const ROLE_COMMANDS: ReadonlySet<Command['verb']> = new Set([
   'promote',
 ])
 
-/** Servers are never renamed, so an agent must get its final name before it is promoted. */
+/** Refuses to promote an agent that is about to be renamed, because a node cannot be renamed once it is a server. */
 function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb !== 'promote') return null
   for (const { id, name } of plan.members) {
@@ -403,15 +403,15 @@ function liveStateError(
   if (command.verb === 'config') {
     const { k3s } = command.settings
     const found = k3s == null ? null : settingsError(step, plan, k3s)
-    if (found !== null) return no(found.fault, found.hint)
+    if (found !== null) return no(found.message, found.hint)
     const back = k3s == null || command.allowDowngrade === true ? null : downgradeError(step, plan, k3s)
-    return back === null ? null : no(back.fault, back.hint)
+    return back === null ? null : no(back.message, back.hint)
   }
   if (command.verb === 'rollout' && command.to === 'rollback') {
     const older = olderSlotsError(state, plan)
     if (older !== null || command.keepDatastore === true) return older
     const found = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
-    if (found !== null) return no(found.fault, found.hint)
+    if (found !== null) return no(found.message, found.hint)
   }
   if (command.verb === 'rotate') return rotationError(step, plan)
   if (command.verb === 'raise') return raiseError(step, plan, command.level)
@@ -496,7 +496,7 @@ function guardedCommandErrorNow(
   node: NodeId,
 ): CommandAnswer | null {
   const error = commandLockError(step, plan, command, node)
-  return error === null ? null : no(error.fault, error.hint, error.later)
+  return error === null ? null : no(error.message, error.hint, error.later)
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {

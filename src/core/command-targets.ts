@@ -43,7 +43,7 @@ const nodeArguments = (command: Command): string[] => {
   }
 }
 
-/** Replaces host names in a command with node IDs, because the cluster state that validates it has no host names. */
+/** Replaces host names in a command with node IDs, because the plan does not store host names. */
 export function resolveHostNames(state: NodeState, plan: Plan, command: Command): Command {
   const idFor = (word: string): string => {
     if (candidates(state, plan, word).length > 0) return word

@@ -8,11 +8,11 @@ import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
-import type { FounderLevels } from './consensus/level.ts'
+import type { BootstrapLevels } from './consensus/level.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
+import type { SavedDowntime } from './membership/downtime.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
-import type { KeptSilence } from './membership/silence.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
 import type {
@@ -44,8 +44,8 @@ export interface NodeStart {
   /** The hardware IDs of the machine that created the state, or null if they are unknown. */
   readonly knownSigns?: HardwareIds | null
   /** How long other members had been unreachable when the daemon last ran. */
-  readonly silence?: KeptSilence | null
-  readonly founderLevels?: FounderLevels
+  readonly downtime?: SavedDowntime | null
+  readonly bootstrapLevels?: BootstrapLevels
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
   /** The reason why the state directory does not survive a reboot, or null if it does. */
@@ -89,8 +89,8 @@ export type Event =
   | { readonly kind: 'address'; readonly facts: AddressFacts }
   /** The daemon is stopping, so another server should take over the shared address. */
   | { readonly kind: 'address.leave' }
-  /** The result of a `probe` effect. `silent` lists the nodes whose kubelet port timed out after PROBE_MS. */
-  | { readonly kind: 'probed'; readonly at: Millis; readonly silent: readonly NodeId[] }
+  /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
+  | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
@@ -118,13 +118,13 @@ export type Event =
       readonly process: string
       readonly reboots: boolean
     }
-  /** A guarded command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
+  /** A `muster run` command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
   | { readonly kind: 'errand.wanted'; readonly attempt: number }
-  /** No guarded command on this machine needs the disruption lock numbered `attempt` any more. */
+  /** No `muster run` command on this machine needs the disruption lock numbered `attempt` any more. */
   | { readonly kind: 'errand.cancel'; readonly attempt: number }
   /** The result of a command in a rollout. `fault` is why it failed or cannot start, or null on success. */
   | { readonly kind: 'errand.verdict'; readonly attempt: number; readonly fault: string | null }
-  /** A guarded command exited without a reboot. `code` is its exit code, or null if that is unknown. */
+  /** A `muster run` command exited without a reboot. `code` is its exit code, or null if that is unknown. */
   | { readonly kind: 'errand.over'; readonly process: string; readonly code: number | null }
   /** `muster recover` asks which servers are left. `from` names the server whose datastore to keep. */
   | {
@@ -156,10 +156,10 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
   /**
-   * Saves the format level that each initial member supports. This runs before `persist`, so that a crash cannot leave
-   * a newly formed cluster on disk without these levels.
+   * Saves the format level that each initial member supports. The levels are written before the node's main state, so
+   * that a crash cannot leave a newly formed cluster on disk without them.
    */
-  | { readonly kind: 'founder-levels'; readonly levels: FounderLevels }
+  | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
   | { readonly kind: 'mesh'; readonly order: MeshOrder }
@@ -177,10 +177,10 @@ export type Effect =
   | { readonly kind: 'serving'; readonly order: ServingOrder | null }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
-  | { readonly kind: 'silence'; readonly silence: KeptSilence }
-  /** Asks the host layer to report when a guarded command's process has exited. */
+  | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }
+  /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
-  /** The guarded command to run for a rollout, or null once this machine's rollout step is over. */
+  /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */
   | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }

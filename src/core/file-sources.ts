@@ -25,7 +25,7 @@ export const artefactSchema = z.strictObject({
 export type Artefact = Readonly<z.infer<typeof artefactSchema>>
 
 /** Another member's download progress for a file, as last reported. */
-export interface FileHolder {
+export interface FilePeer {
   readonly id: NodeId
   /** How many bytes the member has, counted from the start of the file. */
   readonly bytes: number
@@ -55,10 +55,10 @@ export interface SourceView {
   readonly idleSince: Millis
   /** Whether this node would still rather wait for an idle peer than download from a peer that is already uploading. */
   readonly isPatient: boolean
-  /** When the origin may be tried again after a failure; null if there is no origin. */
+  /** The earliest time to download the file from its URL again after a failure. Null if the file has no URL. */
   readonly originAt: Millis | null
   /** The members that have reported their progress, except those that sent corrupt data. */
-  readonly others: readonly FileHolder[]
+  readonly others: readonly FilePeer[]
   readonly isComplete: boolean
 }
 
@@ -86,7 +86,7 @@ export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[
  */
 export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
-  const isStalled = ({ movedAt }: FileHolder): boolean => now - movedAt >= CONTENT_STALL_MS
+  const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
   // Find the peers that have more of the file. The current source stays eligible unless its own download has stalled.
   const ahead = others.filter(
@@ -100,7 +100,8 @@ export function chooseSource(view: SourceView): FileSource {
   if (best !== undefined) {
     if (best.followers > 0 && expectsIdleSource(view))
       return none('an idle machine will soon have more of the file')
-    // Only one machine per site downloads over the link between sites. The others download from that machine.
+    // If the file must come from another site, the machines at this site start one after another. The later ones can
+    // then download from the first, so the file crosses the link between the sites only once.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
     if (!mayStartNow(view, rivals)) return none('another machine at this site gets it first')
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
@@ -112,8 +113,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // Leave the download from the file's URL to a peer with equal progress, if that peer is already downloading from
-  // there.
+  // If a peer with the same progress is already downloading from the file's URL, wait and get the data from that peer.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
@@ -121,23 +121,20 @@ export function chooseSource(view: SourceView): FileSource {
 }
 
 /**
- * Whether an idle peer will soon have more of the file than this node, and so can serve as its source. Waiting for that
- * peer is faster than sharing a busy source, which halves the speed of every node downstream.
+ * Whether a peer that is not uploading to anyone will soon have more of the file than this node. Waiting to download
+ * from that peer is faster than sharing the bandwidth of a peer that is already uploading.
  */
 function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
-  const isSoon = (other: FileHolder): boolean =>
+  const isSoon = (other: FilePeer): boolean =>
     other.follows && other.followers === 0 && !other.isFar && !other.isSlow && bytes - other.bytes < rest
   return isPatient && others.some((other) => isSoon(other) && now - other.movedAt < CONTENT_STALL_MS)
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
-function bestOf(
-  holders: readonly FileHolder[],
-  { self, sha256, source }: SourceView,
-): FileHolder | undefined {
+function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceView): FilePeer | undefined {
   const free = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
-  const rank = ({ isSlow, followers, isWhole }: FileHolder): number =>
+  const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
   const least = Math.min(...free.map(rank))
   const equals = free.filter((holder) => rank(holder) === least)
@@ -151,8 +148,11 @@ function bestOf(
   return equals.find(({ id }) => id === first)
 }
 
-/** Whether this node may start downloading. Competing nodes start in hash order, DOWNLOAD_STAGGER_MS apart. */
-function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FileHolder[]): boolean {
+/**
+ * Whether this node may start downloading. Nodes that want the same data (`rivals`) start in a fixed order,
+ * DOWNLOAD_STAGGER_MS apart, so that the later ones can download from the first.
+ */
+function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
   const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (able.length === 0) return true
   const place = originOrder(sha256, [self, ...able]).indexOf(self)

@@ -28,7 +28,8 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
     // The recovery OS works on an in-memory copy of the node's state, so it must not vote, even with `allow_ephemeral`.
     state.blocked = { ...given.standIn, code: 'boot.recovery' }
   } else if (given.damaged !== null) {
-    // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2).
+    // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2 of
+    // docs/protocol.md).
     state.blocked = { code: 'state.damaged', ...given.damaged }
   } else if (given.ephemeral !== null && !state.settings.allowEphemeral) {
     state.blocked = {
@@ -63,9 +64,7 @@ function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
 }
 
-/**
- * Whether hardware IDs are stored in the main state file: if the cluster's format level allows it, or they already are.
- */
+/** Whether to store hardware IDs in the main state file: the format level allows it, or the file already has them. */
 const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
   hardware !== undefined || has(certified?.plan, 'state.hardware')
 
@@ -86,7 +85,7 @@ export function adoptMachine(step: Step): void {
   resume(step)
 }
 
-/** Unblocks the node unless another reason applies, and rejoins consensus as after a restart. */
+/** Lets the node take part in the cluster again after a problem with its state is resolved, unless another remains. */
 function resume(step: Step): void {
   const { state } = step
   const oldCopy = isOldCopy(state) ? OLD_COPY : null

@@ -1,6 +1,7 @@
 /**
  * Restricts a machine that has booted its recovery system to reporting that fact. Its state is an in-memory copy, so it
- * would forget anything that it signed (rule 2). It ignores all messages, and sends only `trouble` messages.
+ * would forget anything that it signed (rule 2 of docs/protocol.md). It ignores all messages, and sends only `trouble`
+ * messages.
  *
  * Peers do not count the machine as alive, because it runs neither pods nor a datastore. Its pods are moved and its
  * server role is reassigned as if it were powered off.
@@ -15,7 +16,10 @@ import { handleSharedProblem } from './status/shared-problems.ts'
 
 const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.recovery'
 
-/** Intercepts messages to or from a recovery system. Returns true if the message needs no further handling. */
+/**
+ * Drops all messages while this machine runs its recovery OS, and tracks which peers run theirs. Returns true if the
+ * message needs no further handling.
+ */
 export function isAboutRecovery(step: Step, from: NodeId, message: Message): boolean {
   const { state, now } = step
   if (isRecovery(state)) return true
@@ -23,15 +27,12 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
     handleSharedProblem(step, from, message)
     return true
   }
-  // Any other message shows that the peer is running its normal system again.
+  // A recovery OS sends only problem reports, so this message shows that the peer has booted its normal OS again.
   if (isInRecovery(state, from, now)) state.sharedProblems.others.delete(from)
   return false
 }
 
-/**
- * If this machine runs its recovery OS, tells the peers at once so that they do not count it as alive, and returns
- * true.
- */
+/** Tells the peers if this machine runs its recovery OS, so that they treat it as down. Returns whether it does. */
 export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
   state.sharedProblems.tellAt = now

@@ -143,7 +143,7 @@ export type NodeFacts = z.infer<typeof factsSchema>
 /** The leader's view of the cluster, either complete or as the changes since the receiver's version. */
 const viewSchema = z.object({
   version: countSchema,
-  /** Whether `nodes` lists all members instead of only the changed ones. The first update from a new leader must. */
+  /** True if `nodes` lists all members, false if only the changed ones. A new leader first sends the full list. */
   whole: z.boolean(),
   nodes: z.array(aliveSchema).max(RECORDS_MAX),
   datastore: datastoreViewSchema.nullable(),
@@ -285,7 +285,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('survey.word'),
     era: digestSchema,
     plan: z.object({ term: termSchema, index: countSchema }),
-    /** An entry that the sender signed and does not know to be committed. */
+    /** The position of a log entry that the sender has signed, but has not seen committed. */
     signed: z.object({ term: termSchema, index: countSchema }).nullable(),
     nextAddress: countSchema,
     blocked: z.string().max(64).nullable(),
@@ -307,8 +307,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
     term: termSchema,
     planIndex: countSchema,
     /**
-     * The log index that all servers have reached, which tells them when a new manifest is safe to apply. It is omitted
-     * if the cluster has no manifests.
+     * The plan index that all servers have reached. A manifest from that plan is safe to apply, because no server still
+     * applies an older version. Omitted if the cluster has no manifests.
      */
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
@@ -318,9 +318,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
-    /**
-     * The version of the leader's summary of all members that the sender has, so that the leader can send only changes.
-     */
+    /** The version of the member status table that the sender has, so that the leader can send only the changes. */
     seen: countSchema,
     /** The sender's status, or null if it has not changed since it was last sent. */
     facts: factsSchema.nullable(),
@@ -359,7 +357,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('address.release'),
     run: z.string().length(16),
-    /** The timestamp of the latest lease request that this release cancels. */
+    /** The timestamp of the sender's last lease request. That request and all earlier ones are cancelled. */
     asked: countSchema,
   }),
   // Failure detection (failover/lost-machines.ts)
@@ -391,7 +389,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('recalled'),
     era: digestSchema,
-    /** The latest entry that the receiver has signed, as far as the sender knows. */
+    /** The latest log entry that the restarting server has signed, according to the peer that answers. */
     entry: z
       .object({
         before: z.array(nodeIdSchema).max(16),

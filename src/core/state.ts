@@ -29,11 +29,11 @@ import type { GuardedCommandState } from './guarded-commands/phase.ts'
 import type { GuardedCommandQueue } from './guarded-commands/queue.ts'
 import type { LockState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
+import type { DowntimeState } from './membership/downtime.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import { hardwareIdsSchema } from './membership/hardware-ids.ts'
 import type { SecretsState } from './membership/secrets.ts'
 import type { MembershipState } from './membership/server-replacement.ts'
-import type { SilenceState } from './membership/silence.ts'
 import type { OsState } from './os/os-phase.ts'
 import { causeSchema } from './plan/causes.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
@@ -94,8 +94,8 @@ export const durableSchema = z.strictObject({
     .strictObject({ era: digestSchema, generation: countSchema, sealed: bytesSchema(512) })
     .nullable(),
   /**
-   * The disruption lock that this node gave up unused. It never restarts under that lock, even if approval arrives
-   * later.
+   * The last disruption lock that this node released unused. It is stored so that a late approval for that lock cannot
+   * trigger a restart.
    */
   declined: z.strictObject({ era: digestSchema, attempt: countSchema }).nullable(),
   /**
@@ -106,7 +106,7 @@ export const durableSchema = z.strictObject({
     .strictObject({ id: z.string().min(1).max(64), unguarded: countSchema.nullable() })
     .nullable()
     .default(null),
-  /** The decision about the last guarded command: it either has started (`began`) or will never start. */
+  /** Records whether the last `muster run` command was started (`began`) or permanently cancelled. */
   errand: z
     .strictObject({
       era: digestSchema,
@@ -226,14 +226,16 @@ export interface NodeState extends StateOfGeneration {
   gossip: GossipState
   founding: BootstrapState
   /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
-  founderLevels: ReadonlyMap<NodeId, number>
+  bootstrapLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
   joining: JoiningState
   readonly membership: MembershipState
-  readonly silence: SilenceState
+  readonly downtime: DowntimeState
+  /** The machines that are not ready yet after a datastore restore, and until when the status waits for each. */
+  readonly restoring: Map<NodeId, Millis>
   readonly commands: CommandState
   errand: GuardedCommandState
-  readonly errands: GuardedCommandQueue
+  readonly lockQueue: GuardedCommandQueue
   readonly clones: CloneState
   readonly sharedProblems: SharedProblemsState
   readonly secrets: SecretsState

@@ -10,6 +10,7 @@ export const CLI_FEATURES: readonly CliFeature[] = [
   },
   { commands: { bundle: async () => (await import('./bundles/cli/bundle.ts')).addBundle } },
   { commands: { snapshot: async () => (await import('./backups/cli/snapshot.ts')).addSnapshot } },
+  { commands: { snapshot: async () => (await import('./recovery/cli/recover.ts')).addSnapshotRecover } },
   {
     commands: { volume: async () => (await import('./volumes/cli/volume.ts')).addVolume },
     beforeDeparture: async (...given) => (await import('./volumes/cli/offer-move.ts')).offerMove(...given),

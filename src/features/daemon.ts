@@ -9,6 +9,7 @@ import { diskEncryptionFeature } from './disk-encryption/feature.ts'
 import { factoryResetFeature } from './factory-reset/feature.ts'
 import { longhornFeature } from './longhorn/feature.ts'
 import { placementFeature } from './placement/feature.ts'
+import { recoveryFeature } from './recovery/feature.ts'
 import { rolloutResourceFeature } from './rollout-resource/feature.ts'
 import { shutdownFeature } from './shutdown/feature.ts'
 import { volumesFeature } from './volumes/feature.ts'
@@ -25,6 +26,7 @@ export function startFeatures(context: FeatureContext): Feature[] {
     appsFeature(context),
     placementFeature(context, shutdown),
     volumesFeature(context, backups),
+    recoveryFeature(context, backups),
     longhornFeature(context),
     rolloutResourceFeature(context),
     alertsFeature(context, shutdown),

@@ -72,7 +72,8 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     try {
       // A node with damaged state stays off the network, and only reports the damage.
       if (base.damaged === null) await openNetwork(base, mesh, core)
-      // Cleanup runs in reverse order, so the virtual IP is handed to another server while the network is still open.
+      // At shutdown, hand the cluster's virtual IP to another server. The handover needs the peer network, so register
+      // it last: deferred cleanup steps run in reverse order.
       opened.defer(() => mesh.sharedAddress.handOver(() => core.driver.handle({ kind: 'address.leave' })))
     } catch (error) {
       await api.close()

@@ -187,6 +187,7 @@ const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   alerts: ['shutdown'],
   dashboard: ['backups', 'volumes'],
   placement: ['shutdown'],
+  recovery: ['backups', 'volumes'],
   shutdown: ['backups'],
   volumes: ['backups'],
 }

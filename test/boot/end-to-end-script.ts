@@ -1,11 +1,11 @@
-/** What the stories take from the pages. It is apart so that `npm test` can tell that they still have it. */
+/** What the scenarios take from the pages. It is apart so that `npm test` can tell that they still have it. */
 import { command, shownFile } from '../../lab/manual/pages.ts'
 
 const TUTORIAL = 'docs/getting-started.md'
 
 export const SHOP_FILE = shownFile('docs/new-machines.md', 'token:')
 
-export const STORY = {
+export const SCENARIO = {
   newToken: command(TUTORIAL, 'muster token new'),
   build: command(TUTORIAL, 'sudo muster image build machines.yaml'),
   serve: command(TUTORIAL, 'sudo muster image serve'),

@@ -18,11 +18,11 @@ import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
 import { leaveOut } from '../left-out.ts'
-import { SHOP_FILE, STORY } from './end-to-end-script.ts'
+import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
 
 /** The laptop's terminal and the machine's console. They stay after the run. */
-const RECORDS = join(import.meta.dirname, '../../dist/story-with-app')
+const RECORDS = join(import.meta.dirname, '../../dist/end-to-end-with-app')
 /** As in the page's file. */
 const ADDRESS = '192.0.2.10'
 const STEP_MS = 2 * 3_600_000
@@ -63,7 +63,7 @@ function play(program: string, archives: string): void {
   beforeAll(async () => {
     rmSync(RECORDS, { recursive: true, force: true })
     mkdirSync(RECORDS, { recursive: true })
-    directory = mkdtempSync('/var/tmp/muster-story-')
+    directory = mkdtempSync('/var/tmp/muster-end-to-end-')
     laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
     lan = await InstallLan.of(directory, 1)
     release = await supplyBuild(join(directory, 'home', PERSON), program, archives)
@@ -87,21 +87,21 @@ function play(program: string, archives: string): void {
     until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), PATIENTLY)
 
   step('the image is built, with k3s and the app', async () => {
-    const shown = await laptop.type(filled(STORY.newToken.text, { '--expect 3': '--expect 1' }))
+    const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
     const sshKey = await laptop.shell(
       'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
     )
     const file = machinesFile(/muster1\w+/.exec(shown)?.[0] ?? '', release, sshKey)
     await laptop.shell('umask 077 && cat >machines.yaml', file)
     await laptop.shell(`cat >${/- file: (\S+)/.exec(SHOP_FILE)?.[1]}`, `${EXAMPLE_APP}---\n${TILL_APP}`)
-    expect(await laptop.type(`${STORY.build.text} --one-machine`)).toContain('manifests are in clear text')
+    expect(await laptop.type(`${SCENARIO.build.text} --one-machine`)).toContain('manifests are in clear text')
     laptop.pluggedInto = lan.pid
   })
 
   step('the machine installs itself from the laptop', async () => {
     const blank = join(directory, 'blank.img')
     await execa('truncate', ['-s', '32G', blank])
-    await using serving = laptop.begin(STORY.serve.text)
+    await using serving = laptop.begin(SCENARIO.serve.text)
     await serving.until('switch the machines on')
     time = new SlowTime(SLOWER)
     // The BIOS tries the card's ROM only while the disk is blank.
@@ -122,7 +122,9 @@ function play(program: string, archives: string): void {
   step('the app answers the laptop, confined by AppArmor', async () => {
     expect(await page('/')).toBe('Welcome to the shop.')
     expect.soft(await page('/till/profile')).toBe('cri-containerd.apparmor.d (enforce)')
-    expect(await typeSlowly(`${STORY.kubeconfig.text} | grep server:`)).toContain(`https://${ADDRESS}:6443`)
+    expect(await typeSlowly(`${SCENARIO.kubeconfig.text} | grep server:`)).toContain(
+      `https://${ADDRESS}:6443`,
+    )
   })
 
   step('after a power cut it answers again, with the data on its volume', async () => {

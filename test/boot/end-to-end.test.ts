@@ -16,11 +16,11 @@ import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { SHOP_FILE, STORY } from './end-to-end-script.ts'
+import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
 
 /** The laptop's terminal, the machine's console and pictures of its screen. They stay after the run. */
-const RECORDS = join(import.meta.dirname, '../../dist/story')
+const RECORDS = join(import.meta.dirname, '../../dist/end-to-end')
 const ADDRESS = '192.0.2.11'
 const SERIAL = 'S5GXNF0R'
 const STEP_MS = 3_600_000
@@ -36,7 +36,7 @@ let machine: QemuMachine
 beforeAll(async () => {
   rmSync(RECORDS, { recursive: true, force: true })
   mkdirSync(RECORDS, { recursive: true })
-  directory = mkdtempSync('/var/tmp/muster-story-')
+  directory = mkdtempSync('/var/tmp/muster-end-to-end-')
   laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
   lan = await InstallLan.of(directory, 1)
   machine = await QemuMachine.on(directory, await makeWindowsDisk(join(directory, 'windows.img'), 64e9), {
@@ -87,15 +87,15 @@ async function build(line: string): Promise<string> {
 }
 
 step('the image and a key are built, and belong to the person', async () => {
-  const shown = await laptop.type(filled(STORY.newToken.text, { '--expect 3': '--expect 1' }))
+  const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
   await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
-  expect(await build(STORY.build.text)).toContain('.config/muster/shop-12.pem')
+  expect(await build(SCENARIO.build.text)).toContain('.config/muster/shop-12.pem')
   expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
 })
 
 step('the laptop asks before it deletes Windows, and follows the machine into the cluster', async () => {
-  await using serving = laptop.begin(STORY.serve.text)
+  await using serving = laptop.begin(SCENARIO.serve.text)
   await serving.until('switch the machines on')
   await machine.powerOn()
   await machine.shows('where `muster image serve` runs')
@@ -123,7 +123,7 @@ step('the machine takes an SSH login, and Secure Boot is on', async () => {
 step('next month’s build upgrades it from the laptop, and it keeps its name, keys and files', async () => {
   const [before] = (await status()).nodes
   await laptop.shell(`${SSH} 'echo kept >note'`)
-  const [rebuild = '', upgrade = ''] = STORY.upgrade.text.split(' && ')
+  const [rebuild = '', upgrade = ''] = SCENARIO.upgrade.text.split(' && ')
   await build(rebuild)
   await laptop.type(`${upgrade} --accept-downtime --health-deadline 1h --yes`)
   const isOver = async () => {

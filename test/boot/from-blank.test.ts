@@ -1,6 +1,6 @@
 /**
  * From three blank machines, one of them with UEFI, to a cluster that answers at one address: they install themselves over
- * the network, and form their cluster with k3s' double. The machine that has the address loses power, and all three are
+ * the network, and form their cluster with the fake k3s. The machine that has the address loses power, and all three are
  * upgraded, while a client asks there all the time. The system is one like Kairos', with musl and busybox.
  *
  * It takes 45 minutes on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small

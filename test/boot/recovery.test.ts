@@ -1,5 +1,5 @@
 /**
- * The system of `muster image build` on a machine that hangs, loses its clock and its partitions. It is one story, for
+ * The system of `muster image build` on a machine that hangs, loses its clock and its partitions. It is one scenario, for
  * each boot of Debian takes minutes. MUSTER_BOOT_DISK names a disk that was built from the same cloud-config and files.
  */
 import { globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,7 +1,7 @@
 /**
  * Recovery and the factory reset as the cluster sees them, on a machine that really boots the system of
  * `muster image build`. Its cluster's server is a namespace.
- * It is one story, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is built
+ * It is one scenario, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is built
  * already.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-/** The steps of a story, as tests. Each needs those before it, so after a failure the rest fail at once. */
+/** The steps of a scenario, as tests. Each needs those before it, so after a failure the rest fail at once. */
 import { expect, it } from 'vitest'
 
 export function stepsOf(timeout: number): (claim: string, play: () => Promise<void>) => void {

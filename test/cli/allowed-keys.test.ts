@@ -80,8 +80,8 @@ describe('an operator', () => {
     lab().daemon.planSettings = member.daemon.planSettings
     const words = ['operator', 'add', guest.id, '--socket', lab().socket]
     for (const [wrong, message] of [
-      [['--why', 'x'.repeat(201)], /--why has 201 characters/],
-      [['--why', ' '], /--why has 1 characters/],
+      [['--why', 'x'.repeat(201)], /--why has 201 characters, but the limit is 200/],
+      [['--why', ' '], /--why is blank/],
       [['--key', '/nowhere/me.pem'], /nowhere/],
     ] as const) {
       const ran = await type([...words, ...wrong], { stdin: 'y\n', isInteractive: true })

@@ -95,7 +95,7 @@ describe('muster doctor', () => {
     const settings = (bin: string) => ['vpn: { mode: none }', `distribution: { bin: ${bin} }`]
     const { code, stdout } = await doctor(settings(nowhere), '--json')
     expect(code).toBe(1)
-    expect(stdout).toContain(`k3s is not installed on this machine: it is not at ${nowhere}`)
+    expect(stdout).toContain(`k3s is not installed on this machine: the binary was not found at ${nowhere}`)
     writeFileSync(nowhere, '<!doctype html>', { mode: 0o755 })
     expect((await doctor(settings(nowhere))).stdout).toMatch(/^no {2}k3s\n {4}error: .*\n(.*\n)* {6}hint: /m)
   })

@@ -61,13 +61,13 @@ describe('whoever builds', () => {
   })
 
   it('gets a context with the shared address, and is told of both', async () => {
-    const { keyFile, remarks } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
+    const { keyFile, warnings } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     expect(readContexts(person.contexts).all.get('shop-12')).toMatchObject({
       addresses: ['192.0.2.10:7948'],
       key: keyFile,
       members: {},
     })
-    expect(remarks).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
+    expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
   it('is told how to meet machines that a stick has installed', async () => {

@@ -31,7 +31,10 @@ describe('the recovery key', () => {
       },
     }
     const io = { stdin, stderr, env: { MUSTER_CONTEXTS: files.path('home/contexts.yaml') } } as unknown as Io
-    const publicHalf = await recoveryKeyFor(read(ON).config.settings, file, { io, remark: () => undefined })
+    const publicHalf = await recoveryKeyFor(read(ON).config.settings, file, {
+      io,
+      printNote: () => undefined,
+    })
     return { publicHalf, key: shown(), said: stderr.text }
   }
 

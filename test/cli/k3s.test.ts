@@ -123,12 +123,12 @@ describe('muster k3s upgrade', () => {
   })
 
   it.each([
-    ['a file that is not there', () => './k3s-gone', 'cannot read the file', 'a k3s release'],
+    ['a file that is not there', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
     [
       'a page that a proxy sent',
       () => file('page', '<html>403 Forbidden</html>'),
       'is not a program',
-      'a k3s release',
+      'k3s release binary',
     ],
     [
       'another program',

@@ -79,6 +79,6 @@ it.each([
 
 it('takes no failover time by way of k3s’ variables', async () => {
   const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')
-  expect(stderr).toContain('muster.failover_after configures failover')
+  expect(stderr).toContain('use muster.failover_after instead')
   expect(carriedOut()).toEqual([])
 })

@@ -122,8 +122,15 @@ describe('commands about the cluster', () => {
 
   it('wants a reason that the history can keep', async () => {
     await lab().start()
-    expect((await run(at('node', 'promote', 'rack-4', '--why', ''))).code).toBe(2)
-    expect((await run(at('node', 'promote', 'rack-4', '--why', 'x'.repeat(300)))).code).toBe(2)
+    for (const [why, message] of [
+      ['', '--why is blank'],
+      ['   ', '--why is blank'],
+      ['x'.repeat(257), '--why has 257 characters, but the limit is 256'],
+    ] as const) {
+      const { code, stderr } = await run(at('node', 'promote', 'rack-4', '--why', why))
+      expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
+    }
+    expect(lab().daemon.orders).toEqual([])
   })
 
   it('ends with 3 without a daemon', async () => {

@@ -276,7 +276,7 @@ describe('muster run', () => {
   it.each([
     [['--timeout', '2s'], ['true'], 'out of range'],
     [[], ['x'.repeat(5_000)], 'more than 4096 characters'],
-    [[], [''], 'not a command'],
+    [[], [''], 'the command is empty'],
   ])('with --all and %j refuses what no machine would take', async (options, words, message) => {
     await lab().start()
     const { code, stderr } = await lockRun(words, {}, '--all', ...options)

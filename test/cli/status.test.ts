@@ -82,7 +82,7 @@ describe('muster status', () => {
     const { code, stdout, stderr } = await run(status())
     expect([code, stdout]).toEqual([3, ''])
     expect(stderr).toBe(
-      `muster: no daemon answers at ${lab().socket} (ENOENT)\n  hint: start it with \`systemctl start muster\`, or in the foreground with \`muster up\`; or name its socket with --socket; \`muster doctor\` shows why the daemon cannot start\n`,
+      `muster: no daemon answers at ${lab().socket} (ENOENT)\n  hint: start it with \`systemctl start muster\`, or in the foreground with \`muster up\`. If that fails, run \`muster doctor\`. If the daemon uses a different socket, pass --socket\n`,
     )
     const ran = await run(status('--json'))
     expect(ran.code).toBe(3)

@@ -16,7 +16,7 @@ const seen = (status: StatusDocument = readyStatus(), more: Partial<TopData> = {
     status,
     health: null,
     isElsewhere: false,
-    silence: null,
+    daemonError: null,
     history: historyOfThree(),
     traffic: [],
     rates: new Map(),
@@ -96,7 +96,7 @@ describe('the screen of muster top', () => {
   })
 
   it('says that the daemon is silent, beside what it said last', () => {
-    const text = shown(seen(readyStatus(), { silence: 'no daemon answers' }), plainRoom())
+    const text = shown(seen(readyStatus(), { daemonError: 'no daemon answers' }), plainRoom())
     expect(text).toMatch(/rack-2[\s\S]*\nno daemon answers$/)
   })
 

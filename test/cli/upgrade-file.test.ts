@@ -320,7 +320,7 @@ describe('with --with-config', () => {
   })
 
   it.each([
-    ['another cluster’s file', () => diskWith('', 'other'), 'the network of other, and this cluster is'],
+    ['another cluster’s file', () => diskWith('', 'other'), 'network settings of other, but this cluster is'],
     [
       'a token in a packed file',
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),

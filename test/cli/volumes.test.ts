@@ -32,7 +32,7 @@ it.each([
   [['node', 'remove', 'rack-1'], 'until you restore them on another machine'],
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
-  [['reset'], 'until it has joined again'],
+  [['reset'], 'until the machine rejoins'],
 ])('%j names that machine’s volumes before it asks', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)

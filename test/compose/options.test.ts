@@ -8,7 +8,7 @@ describe('the command line of the test of compose.yaml', () => {
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
   })
 
-  it('takes etcd, the double of k3s, or a k3s that is there', () => {
+  it('takes etcd, the fake k3s, or a k3s that is there', () => {
     expect(parseOptions(['--distribution', 'etcd'])).toEqual({ kind: 'lab', k3s: null })
     expect(parseOptions(['--distribution', 'k3s'])).toEqual({
       kind: 'lab',

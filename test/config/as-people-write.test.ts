@@ -167,7 +167,7 @@ describe('Docker’s config.json as a password file', () => {
     expect(loginOf('reg.example:5000', { auths })).toEqual(['hunter:2'])
     expect(loginOf('keychain.example', { auths })).toEqual([
       undefined,
-      expect.stringContaining('has no password'),
+      expect.stringContaining('contains no password for the user'),
     ])
   })
 

@@ -179,7 +179,7 @@ describe('a value', () => {
       '4 muster.max_nodes: allows only 2 nodes, but 3 are expected initially',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: lists only 1, but 3 machines are needed to form a cluster of 3',
+      '4 muster.founders: lists only 1 of the machines, but 3 machines are needed to form a cluster of 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([
@@ -247,7 +247,7 @@ describe('a file', () => {
     [
       'an alias to nothing',
       'muster: *gone\n',
-      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than 10000 times',
+      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
     ],
   ])('with %s is refused', (_what, text, fault) => {
     const [found] = faultsIn(text)
@@ -270,7 +270,7 @@ describe('a file', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
     expect(faultsIn(text)).toEqual([
-      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than 10000 times',
+      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
     ])
   })
 

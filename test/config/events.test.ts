@@ -30,3 +30,12 @@ it.each([
 ])('%s is refused: %s', (events, message) => {
   expect(errorsOf([written(events)]).map((fault) => fault.message)).toEqual([message])
 })
+
+it('names the length limit when it rejects a webhook URL that is too long', () => {
+  const withLength = (length: number): string =>
+    written(`webhook: "${'https://ntfy.sh/'.padEnd(length, 'x')}"`)
+  expect(read([withLength(2_048)]).events?.format).toBe('ntfy')
+  expect(errorsOf([withLength(2_049)]).map(({ message }) => message)).toEqual([
+    'has more than 2048 characters',
+  ])
+})

@@ -397,7 +397,7 @@ describe('a checksum', () => {
 
   it('without a release is refused: no rollout could go by it', () => {
     expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
-      '4 muster.distribution.download: says where to get k3s, but muster.distribution.version does not say which release it is',
+      '4 muster.distribution.download: specifies a download of k3s, but muster.distribution.version is not set',
     ])
   })
 

@@ -92,14 +92,18 @@ items:
     ['a code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
     ['a no-break space', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
     ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
-    ['a template of Helm', `${HEAD}  namespace: {{ .Release.Namespace }}\n`, /helm template/],
+    [
+      'a template of Helm',
+      `${HEAD}  namespace: {{ .Release.Namespace }}\n`,
+      /helm install.*muster kubeconfig/,
+    ],
     ['another template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
     ['a compressed file', gzipSync(HEAD), /gzip/],
     ['an alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
     ['a bomb of merges', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
   ] as const)('refuses %s, and names the file', ([, text, cause]) => {
     const reading = read(text)
-    expect(reading).toMatchObject({ kind: 'fault', message: expect.stringMatching(/^app\.yaml /) })
+    expect(reading).toMatchObject({ kind: 'error', message: expect.stringMatching(/^app\.yaml /) })
     expect(JSON.stringify(reading)).toMatch(cause)
   })
 })

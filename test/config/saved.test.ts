@@ -117,7 +117,7 @@ describe('a cloud-config', () => {
     [
       'oem/a.yaml',
       '#cloud-config\nconfig_url: http://192.0.2.1/x\n',
-      'names a configuration that Kairos downloads, but its agent has not passed that on to muster',
+      'points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     ],
     ['etc/muster/muster.yaml.txt', muster(), 'is ignored: its name does not end in .yaml'],
   ])('or a file %s that does not count is named where there is no other', (name, text, message) => {

@@ -9,9 +9,9 @@ import { type Core, PRESENT } from '../../sim/releases.ts'
 import { type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
-import type { FounderLevels } from '../../src/core/consensus/level.ts'
+import type { BootstrapLevels } from '../../src/core/consensus/level.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
-import type { KeptSilence } from '../../src/core/membership/silence.ts'
+import type { SavedDowntime } from '../../src/core/membership/downtime.ts'
 import { start } from '../../src/core/node.ts'
 import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -32,8 +32,8 @@ export interface Actor {
   isOn: boolean
   /** What a power cut leaves. */
   disk: Durable | null
-  silence: KeptSilence | null
-  founderLevels: FounderLevels
+  downtime: SavedDowntime | null
+  bootstrapLevels: BootstrapLevels
   /** Everything that it ever sent. */
   readonly said: { readonly to: NodeId; readonly message: Message }[]
   /** All effects but messages. */
@@ -105,8 +105,8 @@ export async function cast(casting: Casting): Promise<Cast> {
       damaged: null,
       hasServingChecks: casting.hasServingChecks === true,
       boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
-      silence: actor.silence,
-      founderLevels: actor.founderLevels,
+      downtime: actor.downtime,
+      bootstrapLevels: actor.bootstrapLevels,
       entropy: randomBytes(randomFrom(stage.now, `entropy ${index}`), 32),
       wallMs: 1_700_000_000_000 + stage.now,
       durable: actor.disk,
@@ -138,11 +138,11 @@ export async function cast(casting: Casting): Promise<Cast> {
         case 'persist':
           actor.disk = effect.durable
           break
-        case 'silence':
-          actor.silence = effect.silence
+        case 'downtime':
+          actor.downtime = effect.downtime
           break
-        case 'founder-levels':
-          actor.founderLevels = effect.levels
+        case 'bootstrap-levels':
+          actor.bootstrapLevels = effect.levels
           break
         case 'send':
           actor.said.push({ to: effect.to, message: effect.message })
@@ -290,8 +290,8 @@ export async function cast(casting: Casting): Promise<Cast> {
       core: casting.core?.(i) ?? PRESENT,
       isOn: false,
       disk: null,
-      silence: null,
-      founderLevels: [],
+      downtime: null,
+      bootstrapLevels: [],
       said: [],
       effects: [],
       order: null,

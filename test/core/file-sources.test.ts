@@ -5,7 +5,7 @@ import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from '../../
 import {
   artefactSchema,
   chooseSource,
-  type FileHolder,
+  type FilePeer,
   type FileSource,
   FOLLOWERS_MAX,
   originOrder,
@@ -18,16 +18,16 @@ const ORDER = originOrder(ARTEFACT, NODES)
 const at = (place: number): NodeId => ORDER[place] ?? nodeId('none')
 const NOW = 100_000
 
-const holder = (place: number, said: Partial<FileHolder> = {}): FileHolder => ({
+const holder = (place: number, said: Partial<FilePeer> = {}): FilePeer => ({
   ...{ id: at(place), bytes: 0, isWhole: false, wants: true, asks: false, follows: false },
   ...{ failed: false, followers: 0, isFar: false, isSlow: false, movedAt: millis(NOW) },
   ...said,
 })
-const whole = (place: number, said: Partial<FileHolder> = {}): FileHolder =>
+const whole = (place: number, said: Partial<FilePeer> = {}): FilePeer =>
   holder(place, { bytes: 1_000, isWhole: true, wants: false, ...said })
 
 /** For the node at this place of the order, which has just begun to look. */
-const choose = (place: number, others: readonly FileHolder[], more: Partial<SourceView> = {}): FileSource =>
+const choose = (place: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
   chooseSource({
     ...{ sha256: ARTEFACT, self: at(place), now: millis(NOW), bytes: 0, size: 1_000, source: null },
     ...{ idleSince: millis(NOW), isPatient: true, originAt: millis(0), others, isComplete: true },
@@ -151,7 +151,7 @@ interface Machine {
 class Model {
   readonly #size: number
   readonly #nodes: readonly Machine[]
-  #heard: FileHolder[] = []
+  #heard: FilePeer[] = []
   #now = 0
   #begun = 0
   fromOrigin = 0
@@ -193,7 +193,7 @@ class Model {
     return all.filter((node) => by === undefined || !all.includes(by) || node.begunAt < by.begunAt).length
   }
 
-  #said(): FileHolder[] {
+  #said(): FilePeer[] {
     const before = new Map(this.#heard.map((said) => [said.id, said]))
     return this.#nodes
       .filter(({ isUp }) => isUp)

@@ -42,8 +42,8 @@ const codesOn = (stage: Cast, actor: Actor): string[] =>
 
 function eventsOn(stage: Cast, actor: Actor): string[] {
   stage.pass(PROBLEM_PATIENCE_MS + 10_000)
-  const { notices } = clusterEventsOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
-  return notices.map(({ event, message }) => `${event}: ${message}`)
+  const { events } = clusterEventsOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
+  return events.map(({ event, message }) => `${event}: ${message}`)
 }
 
 describe('one event', async () => {

@@ -102,7 +102,7 @@ describe('after a power cut between the genesis and the first entry', () => {
     for (const actor of stage.actors) {
       expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
       stage.switchOff(actor)
-      if (losesLevels) actor.founderLevels = []
+      if (losesLevels) actor.bootstrapLevels = []
     }
     stage.drop = () => false
     for (const actor of stage.actors.slice(0, 2)) stage.switchOn(actor)
@@ -174,7 +174,7 @@ describe('a cluster of 0.2.0', () => {
     for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     stage.switchOff(old)
     stage.pass(30_000)
-    expect(give(stage, RAISE)).toBe('the muster version on host-2 is unknown')
+    expect(give(stage, RAISE)).toBe('cannot raise the format level: the muster version on host-2 is unknown')
     install(stage, [old])
     expect(give(stage, RAISE)).toBe('ok')
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
@@ -254,9 +254,9 @@ test('with A/B slots, the level waits for an image’s rollout, and no rollback 
   tellSlots(15)
   upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
   stage.workUntil(() => planOf(stage).act !== null)
-  expect(give(stage, RAISE)).toMatch(/another image/)
+  expect(give(stage, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
   stage.workUntil(() => planOf(stage).os?.state === 'paused')
-  expect(give(stage, RAISE)).toMatch(/another image waits/)
+  expect(give(stage, RAISE)).toMatch(/a new OS image waits/)
   give(stage, { verb: 'rollout', to: 'resume' })
   stage.workUntil(() => planOf(stage).os?.moved.length === 3)
   tellSlots(15)

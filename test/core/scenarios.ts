@@ -1,26 +1,26 @@
-/** The stories that the golden transcripts tell. */
+/** The scenarios that the golden transcripts record. */
 import { machines, type Scenario } from '../../sim/scenario.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 
 export interface Told {
   readonly name: string
   readonly about: string
-  readonly story: Scenario
+  readonly scenario: Scenario
 }
 
-export const stories: readonly Told[] = [
+export const scenarios: readonly Told[] = [
   {
     name: 'three-nodes-form',
     about:
       'Three machines are switched on together and become one cluster with a datastore of three members.',
-    story: { expect: 3, machines: machines(3) },
+    scenario: { expect: 3, machines: machines(3) },
   },
   {
     name: 'the-candidate-dies',
     about:
       'Four machines. The candidate dies when its genesis is certified and nobody knows it yet. Another stands,' +
       '\nhears from its promises what was accepted, and adopts it: the same genesis, in a higher term.',
-    story: {
+    scenario: {
       seed: 77,
       expect: 4,
       machines: machines(4),
@@ -36,7 +36,7 @@ export const stories: readonly Told[] = [
     about:
       'Three servers and an agent. The leader loses power; the two that are left elect another of them, and the' +
       '\nold leader comes back as itself and follows.',
-    story: {
+    scenario: {
       expect: 4,
       machines: machines(4),
       distribution: 'none',
@@ -49,7 +49,7 @@ export const stories: readonly Told[] = [
     name: 'a-fourth-joins',
     about:
       'Three machines have founded. A fourth comes later and is admitted as an agent, whatever it claims to be.',
-    story: {
+    scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, preference: 'prefer', cpus: 64, memoryMiB: 262_144 }],
       distribution: 'none',
@@ -60,7 +60,7 @@ export const stories: readonly Told[] = [
     name: 'another-expect',
     about:
       'Three machines have founded. A fourth is told to expect four: it refuses their genesis and says why.',
-    story: {
+    scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, expect: 4 }],
       distribution: 'none',
@@ -72,7 +72,7 @@ export const stories: readonly Told[] = [
     about:
       'Three servers and an agent that may serve. One server dies for good; after its grace it is taken out of the' +
       '\nvoters and of the plan, and the agent takes its place.',
-    story: {
+    scenario: {
       expect: 4,
       machines: machines(4),
       distribution: 'none',
@@ -86,7 +86,7 @@ export const stories: readonly Told[] = [
     about:
       'Three servers, two of which are lost for good. The third does nothing by itself. A person is shown what is left,' +
       '\nand begins a new era: it votes alone, and its datastore forgets the others and goes on with its own data.',
-    story: {
+    scenario: {
       expect: 3,
       machines: machines(3),
       membership: { replaceAfterMs: 0 },
@@ -103,7 +103,7 @@ export const stories: readonly Told[] = [
     about:
       'Three servers and an agent. A person revokes one server on another: it is out at once, then votes no more, and' +
       '\nthe agent takes its place. With a new disk and a new key it comes back, and waits for approval.',
-    story: {
+    scenario: {
       expect: 4,
       machines: machines(4),
       distribution: 'none',
@@ -120,7 +120,7 @@ export const stories: readonly Told[] = [
     about:
       'Three servers and an agent that boot from slots. A person upgrades them: each stages the image; the servers' +
       '\nreboot one by one, each with the permit of a majority for every step, the leader last; then the agent.',
-    story: {
+    scenario: {
       expect: 4,
       machines: machines(4),
       distribution: 'none',
@@ -134,7 +134,7 @@ export const stories: readonly Told[] = [
     about:
       'The same with an image that dies in its first boot: the first server falls back by itself, its word ends the' +
       '\nact, the rollout halts and says why, and nobody else reboots.',
-    story: {
+    scenario: {
       expect: 4,
       machines: machines(4),
       distribution: 'none',
@@ -149,7 +149,7 @@ export const stories: readonly Told[] = [
     about:
       'A cluster of one machine, with place for three. Three strangers with the token come, who would all serve:' +
       '\ntwo are let in as agents, the third is told that it is full. The one voter stays the only one.',
-    story: {
+    scenario: {
       expect: 1,
       machines: [{}, ...machines(3).map(() => ({ startAt: 8_000, preference: 'prefer', cpus: 64 }) as const)],
       servers: 3,

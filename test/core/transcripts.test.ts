@@ -8,16 +8,16 @@ import { describe, expect, test } from 'vitest'
 import { scheduleOf } from '../../sim/scenario.ts'
 import { createTrace } from '../../sim/trace.ts'
 import { runSchedule } from '../../sim/world.ts'
-import { stories } from './scenarios.ts'
+import { scenarios } from './scenarios.ts'
 
 const directory = fileURLToPath(new URL('../transcripts/', import.meta.url))
 const isWriting = process.env.MUSTER_WRITE_TRANSCRIPTS === '1'
 
 describe('golden transcripts', () => {
-  test.each(stories)('$name', async ({ name, about, story }) => {
+  test.each(scenarios)('$name', async ({ name, about, scenario }) => {
     const lines: string[] = []
     const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
-    const result = await runSchedule(scheduleOf(story), trace)
+    const result = await runSchedule(scheduleOf(scenario), trace)
     expect(result.violation).toBeNull()
     const text = `${about}\n\n${lines.join('\n')}\n`
     const file = `${directory}${name}.txt`

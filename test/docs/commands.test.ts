@@ -2,14 +2,14 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { allPages, command, commandsIn, type DocCommand, filled } from '../../lab/manual/pages.ts'
-import { STORY } from '../boot/end-to-end-script.ts'
+import { SCENARIO } from '../boot/end-to-end-script.ts'
 import { PLAYED } from '../manual/script.ts'
 import { NOT_RUN } from './not-run.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
 const withoutSudo = (text: string): string => text.replace(/^sudo /, '')
-const PLAYED_TEXTS = [...PLAYED, ...Object.values(STORY)]
+const PLAYED_TEXTS = [...PLAYED, ...Object.values(SCENARIO)]
   .flatMap(({ text }) => [text, ...text.split(' && ')])
   .map(withoutSudo)
 
@@ -29,7 +29,7 @@ describe('the commands in the code blocks and tables of the pages', () => {
   const listed = Object.values(NOT_RUN).flat()
   const begins = ({ text }: DocCommand, beginning: string): boolean => withoutSudo(text).startsWith(beginning)
 
-  it('are played by the manual’s story, or listed with a reason', () => {
+  it('are played by the manual’s end-to-end test, or listed with a reason', () => {
     const missing = unplayed.filter((each) => !listed.some((beginning) => begins(each, beginning)))
     expect(
       missing.map(({ page, line, text }) => `${page}:${line}: ${text}`),

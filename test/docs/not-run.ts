@@ -1,5 +1,5 @@
 /**
- * The commands of the pages that the manual's story (test/manual) does not type, each with its reason. A command
+ * The commands of the pages that the manual's end-to-end test (test/manual) does not type, each with its reason. A command
  * is named by its beginning, without `sudo`, and that covers it on every page.
  */
 export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
@@ -8,7 +8,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster volume ',
     'muster --cluster shop volume get',
     'muster config set volume_backups',
-    'muster snapshot restore s3://',
     'kubectl -n kube-system get secret muster-volume-backups',
     'export RESTIC_',
     'restic ',
@@ -27,6 +26,9 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same verbs, with arguments of their own.
+  'it needs a second cluster: test/lab/recovery.slow.test.ts, test/k3s/disaster.test.ts': [
+    'muster snapshot recover',
+  ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
@@ -62,9 +64,8 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it restarts k3s everywhere once more: test/lab/rotation.slow.test.ts, test/k3s/changes.test.ts': [
     'muster token rotate',
   ],
-  'the story runs the weekly update in its place; test/lab/guarded-command.slow.test.ts has other commands': [
-    'muster run --all --drain -- CMD',
-  ],
+  'the end-to-end test runs the weekly update in its place; test/lab/guarded-command.slow.test.ts has other commands':
+    ['muster run --all --drain -- CMD'],
   'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
   'it runs until Ctrl-C: test/features/dashboard/cli.test.ts': ['muster dashboard'],
   'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
@@ -80,7 +81,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',
   ],
-  'it binds a volume to another machine, which the doubles do not do': [
+  'it binds a volume to another machine, which the fakes do not do': [
     'kubectl patch pv',
     'kubectl get pv',
     'kubectl delete pv',
@@ -99,7 +100,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster config unset distribution.kubevip',
     'kubectl -n kube-system delete daemonset',
   ],
-  'the story types the same verb from docs/remote.md': ['muster context add shop-12 192.0.2.87'],
-  'the story sets the address by the tutorial’s line': ['muster config set address 192.168.'],
-  'cron would run it on Sunday; the story types the same verb': ['0 3 * * 0'],
+  'the end-to-end test types the same verb from docs/remote.md': ['muster context add shop-12 192.0.2.87'],
+  'the end-to-end test sets the address by the tutorial’s line': ['muster config set address 192.168.'],
+  'cron would run it on Sunday; the end-to-end test types the same verb': ['0 3 * * 0'],
 }

@@ -40,6 +40,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   ],
   'test/features/longhorn/longhorn.test.ts': ['volume.longhorn-unsynced'],
   'test/lab/volume-completeness.test.ts': ['volume.sparse.NAME'],
+  'test/lab/volume-disk-usage.test.ts': ['volume.fills-disk.NAME'],
   'test/lab/volume-commands.test.ts': ['volume.set-aside.NAME'],
   'test/k3s/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
@@ -196,6 +197,8 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'CODE.NAME',
     'act.ghost',
     'act.long',
+    'backup.drill',
+    'backup.earlier-cluster',
     'backup.too-old',
     'backup.unscheduled',
     'config.fault',

@@ -6,7 +6,7 @@ import { itNeeds } from './tested-program.ts'
 
 const COREDNS = '/api/v1/namespaces/kube-system/configmaps/coredns'
 
-itNeeds(['double'], 'a machine has its name in the Corefile, beside what k0s wrote', async (test) => {
+itNeeds(['fake'], 'a machine has its name in the Corefile, beside what k0s wrote', async (test) => {
   const whole = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
   test.onTestFinished(() => whole.cluster.lab.destroy())
   await startAll(whole.hosts)

@@ -5,7 +5,7 @@ import { startAll, statusOf } from '../lab/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['double'], 'a controller of k0s, whose worker fails', () => {
+describeNeeds(['fake'], 'a controller of k0s, whose worker fails', () => {
   let failing: FailingCluster
 
   beforeAll(async () => {

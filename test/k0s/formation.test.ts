@@ -213,7 +213,7 @@ describe('controllers that the distribution runs', () => {
   })
 
   itNeeds(
-    ['double', 'night'],
+    ['fake', 'night'],
     'take in a joiner whose start was cut off once its etcd was in the list',
     async () => {
       await d.stop()

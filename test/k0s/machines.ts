@@ -111,9 +111,9 @@ export class K0sMachine {
     if (exitCode !== 0) throw new Error(stderr)
   }
 
-  /** For the double; see lab/kubernetes/stages.ts. */
+  /** For the fake; see lab/kubernetes/stages.ts. */
   async injectFailures(orders: object): Promise<void> {
-    const script = `mkdir -p ${DATA} && rm -f ${DATA}/double.done && cat > ${DATA}/double.json`
+    const script = `mkdir -p ${DATA} && rm -f ${DATA}/fake.done && cat > ${DATA}/fake.json`
     await this.host.exec(['sh', '-c', script], { input: JSON.stringify(orders) })
   }
 

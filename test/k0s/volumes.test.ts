@@ -10,7 +10,7 @@ import { createK0sCluster, expectControllers } from './clusters.ts'
 import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
-  ['double'],
+  ['fake'],
   'a second controller saves a lost one’s volume, and a third gets it',
   async (test) => {
     const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })

@@ -18,7 +18,7 @@ const STEADY = 10
 
 describe('three servers with one address', () => {
   itNeeds(
-    ['double'],
+    ['fake'],
     'answer there again seconds after its holder lost power, and nearly always during an upgrade of all',
     async ({ onTestFinished }) => {
       const more = { address: ADDRESS, os: SLOTS_SETTINGS }
@@ -36,7 +36,7 @@ describe('three servers with one address', () => {
       const client = await lab.addHost()
       await using asker = new Asker(URL, (argv) => client.place.inside(argv))
       /** What the servers did about the address, and failed requests. */
-      const story = (): string => {
+      const diagnostics = (): string => {
         const lines = hosts.flatMap((host) =>
           host
             .log()
@@ -60,7 +60,7 @@ describe('three servers with one address', () => {
       await until('somebody notices', () => asker.answers.failed > 0)
       await answered()
       tell('power cut', asker.answers)
-      expect(asker.answers.longestGapMs, story()).toBeLessThan(30_000)
+      expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
       await machines.restorePower(holder)
       const [server] = await serversOf(cluster, hosts)
 
@@ -87,7 +87,7 @@ describe('three servers with one address', () => {
       tell('upgrade of all three', asker.answers)
       expect(hosts.map((host) => machines.running(host))).toEqual(hosts.map(() => 'v2'))
       expect(asker.answers.failed / asker.answers.asked).toBeLessThan(0.1)
-      expect(asker.answers.longestGapMs, story()).toBeLessThan(30_000)
+      expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
     },
   )
 })

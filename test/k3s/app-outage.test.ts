@@ -1,4 +1,4 @@
-/** The double has no controllers, so the test makes the pod, which stays ready in Kubernetes' eyes. */
+/** The fake has no controllers, so the test makes the pod, which stays ready in Kubernetes' eyes. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -16,7 +16,7 @@ const RECEIVER = `require('node:http').createServer(async (request, response) =>
   response.end()
 }).listen(8080)`
 
-describeNeeds(['double'], 'an app whose volume is on the leader', () => {
+describeNeeds(['fake'], 'an app whose volume is on the leader', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
 

@@ -117,7 +117,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     const agent = hosts.find((host) => servers.every((each) => each.host !== host))
     if (agent === undefined) throw new Error('there are two agents')
     const lost = [agent, server(1).host]
-    // The kernel removes flannel's device with the mesh interface, but not the double's bridge.
+    // The kernel removes flannel's device with the mesh interface, but not the fake's bridge.
     for (const host of lost)
       await host.exec(['sh', '-c', 'ip link delete muster0 && ip link delete flannel.1'])
     const hasDevice = async (host: LabHost): Promise<boolean> =>

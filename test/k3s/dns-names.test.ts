@@ -7,7 +7,7 @@ import { itNeeds } from './tested-program.ts'
 const CUSTOM = '/api/v1/namespaces/kube-system/configmaps/coredns-custom'
 
 itNeeds(
-  ['double'],
+  ['fake'],
   'a machine has its name where CoreDNS reads it, until a person switches that off',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-names', hosts: 1 })

@@ -1,4 +1,4 @@
-/** One server whose file names no version. The tests build on each other, and need doubles of chosen versions. */
+/** One server whose file names no version. The tests build on each other, and need fakes of chosen versions. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
@@ -10,7 +10,7 @@ import { describeNeeds } from './tested-program.ts'
 
 const PATCH = FIRST_VERSION.replace('+k3s1', '+k3s2')
 
-describeNeeds(['double'], 'a server that was upgraded from a file', () => {
+describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>

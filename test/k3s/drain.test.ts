@@ -12,7 +12,7 @@ const Node = z.object({
 })
 const Pods = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
 
-describeNeeds(['double'], 'a node', () => {
+describeNeeds(['fake'], 'a node', () => {
   let machines: K3sMachines
   let server: DistributionNode
   let agent: DistributionNode

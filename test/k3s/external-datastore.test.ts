@@ -42,7 +42,7 @@ describe('three machines with a datastore somewhere else', () => {
     const more = {
       external_db: url,
       hooks: { before: [said('before')], after: [said('after'), 'test -e /run/muster.sock'] },
-      images: testedK3s.has.includes('double') ? [{ name: 'airgap.tar', ...file }] : [],
+      images: testedK3s.has.includes('fake') ? [{ name: 'airgap.tar', ...file }] : [],
       kubevip: { eip: EIP },
     }
     cluster.upWith('muster', { settings: settings(more) })
@@ -98,11 +98,11 @@ describe('three machines with a datastore somewhere else', () => {
     expect(await hooksOf(machine.host)).toEqual(expected(machine.host))
   })
 
-  itNeeds(['double'], 'have the images of the origin, which their nodes imported', async () => {
+  itNeeds(['fake'], 'have the images of the origin, which their nodes imported', async () => {
     for (const host of hosts) {
       expect(logged(host, 'content.fetched')).toHaveLength(1)
       const node = await machineOf(cluster, host).raw(`/api/v1/nodes/${host.name}`)
-      expect(node).toContain('"double/airgap.tar"')
+      expect(node).toContain('"fake/airgap.tar"')
     }
   })
 

@@ -1,4 +1,4 @@
-/** What k3s and k0s have in common when a machine dies. The doubles run no controllers, so the test makes the objects. */
+/** What k3s and k0s have in common when a machine dies. The fakes run no controllers, so the test makes the objects. */
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'

@@ -6,7 +6,7 @@ import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { type FailingCluster, failoverChecks } from './failover-checks.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['double'], 'three servers with k3s, whose leader fails', () => {
+describeNeeds(['fake'], 'three servers with k3s, whose leader fails', () => {
   let failing: FailingCluster
 
   beforeAll(async () => {

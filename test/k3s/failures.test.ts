@@ -30,7 +30,7 @@ describe.concurrent('an initialiser', () => {
   ] as const
   for (const stages of STAGES) {
     itNeeds(
-      ['double'],
+      ['fake'],
       `that is killed at the stages ${stages.join(', ')} goes on where it was`,
       async (test) => {
         const node = await fresh(test)

@@ -180,7 +180,7 @@ describe('servers that the distribution runs', () => {
     },
   )
 
-  itNeeds(['double'], 'take in a joiner that is killed at any stage, once, under one name', async () => {
+  itNeeds(['fake'], 'take in a joiner that is killed at any stage, once, under one name', async () => {
     const e = all[4]
     if (e === undefined) throw new Error('there is no fifth machine')
     // Each killed start delays the next, so several machines share the stages.
@@ -203,7 +203,7 @@ describe('servers that the distribution runs', () => {
     }
   })
 
-  itNeeds(['double'], 'remove who left where the leader among the k3s leads, and does nothing', async () => {
+  itNeeds(['fake'], 'remove who left where the leader among the k3s leads, and does nothing', async () => {
     const e = all[4]
     if (e === undefined) throw new Error('there is no fifth machine')
     e.start().apply('join', known(e, [a, b, c]))

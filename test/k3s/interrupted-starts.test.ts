@@ -68,8 +68,8 @@ class Standstills {
     const look = (): { host: LabHost; stage: Stage } | null => {
       for (const host of hosts) {
         const before = this.#seen.get(host) ?? []
-        // A power cut takes the end of the log, but the double syncs this count before it logs.
-        const done = machineOf(this.#cluster, host).read('own/_var_lib/upper/rancher/k3s/double.done')
+        // A power cut takes the end of the log, but the fake syncs this count before it logs.
+        const done = machineOf(this.#cluster, host).read('own/_var_lib/upper/rancher/k3s/fake.done')
         const stage = stagesIn(done)[before.length]
         if (stage === undefined || !this.#logOf(host).includes(`told to hang at ${stage}`)) continue
         this.#seen.set(host, [...before, stage])
@@ -94,7 +94,7 @@ const stagesIn = (lines: string): Stage[] =>
   lines.split('\n').flatMap((name) => ALL_STAGES.find((stage) => stage === name) ?? [])
 
 itNeeds(
-  ['double'],
+  ['fake'],
   'a single machine that loses power before its etcd has members begins anew',
   async (test) => {
     const cluster = await make(test, { name: 'k3s-blank-log', hosts: 1 })
@@ -114,7 +114,7 @@ itNeeds(
 
 describe('three machines', () => {
   itNeeds(
-    ['double'],
+    ['fake'],
     'whose initialiser loses power before, in and after its init, and each joiner at every stage, have one datastore',
     async (test) => {
       const cluster = await make(test, { name: 'k3s-cuts', hosts: 3 })
@@ -141,7 +141,7 @@ describe('three machines', () => {
   )
 
   itNeeds(
-    ['double', 'night'],
+    ['fake', 'night'],
     'whose initialiser is wiped in its init, and comes back with its address, have the datastore of another',
     async (test) => {
       const more = { promote: 'any', replace_after: '5s' }

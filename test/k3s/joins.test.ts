@@ -26,7 +26,7 @@ describe('a server that joins', () => {
   })
 
   itNeeds(
-    ['double'],
+    ['fake'],
     'asks for its vote by itself, and an end before that does not count any more',
     async () => {
       await first.machine.injectFailures({ promotes: false })

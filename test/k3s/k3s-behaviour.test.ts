@@ -1,5 +1,5 @@
 /**
- * What muster relies on. With the double this checks the double; with the real program, muster's assumptions.
+ * What muster relies on. With the fake this checks the fake; with the real program, muster's assumptions.
  */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import {
@@ -57,8 +57,8 @@ describe('k3s', () => {
     'becomes a cluster of one with cluster-init, and answers /ping before it is ready',
     async () => {
       const start = (): void => a.start('server', ['--cluster-init', ...SHARED_SECRETS])
-      // The double stops on the way: it would be ready at once.
-      const isFake = testedK3s.has.includes('double')
+      // The fake stops on the way: it would be ready at once.
+      const isFake = testedK3s.has.includes('fake')
       if (isFake) await a.injectFailures({ stages: { 'etcd-started': { do: 'hang', times: 1 } } })
       start()
       const ping = ['curl', '-sk', 'https://127.0.0.1:6443/ping']
@@ -113,26 +113,22 @@ describe('k3s', () => {
     expect(exitCode).toBe(1)
     expect(stderr).toContain('critical configuration value mismatch')
     // The real one names the flag since releases of 2022.
-    if (testedK3s.has.includes('double'))
+    if (testedK3s.has.includes('fake'))
       expect(stderr).toContain('critical configuration mismatched: cluster-cidr')
     await b.wipe()
   })
 
-  itNeeds(
-    ['double'],
-    'ends some seconds after it began with another range of pods than its data',
-    async () => {
-      const start = ['server', '--cluster-init', ...SHARED_SECRETS]
-      d.start('server', start.slice(1))
-      await d.untilReady()
-      await d.stop()
-      const { exitCode, stderr } = await d.run([...start, '--cluster-cidr=10.99.0.0/16'])
-      expect(exitCode).toBe(1)
-      expect(stderr).toContain('k3s is up and running')
-      expect(stderr).toContain('is out the range of cluster cidr 10.99.0.0/16')
-      await d.wipe()
-    },
-  )
+  itNeeds(['fake'], 'ends some seconds after it began with another range of pods than its data', async () => {
+    const start = ['server', '--cluster-init', ...SHARED_SECRETS]
+    d.start('server', start.slice(1))
+    await d.untilReady()
+    await d.stop()
+    const { exitCode, stderr } = await d.run([...start, '--cluster-cidr=10.99.0.0/16'])
+    expect(exitCode).toBe(1)
+    expect(stderr).toContain('k3s is up and running')
+    expect(stderr).toContain('is out the range of cluster cidr 10.99.0.0/16')
+    await d.wipe()
+  })
 
   itNeeds([], 'has SQLite alone, and makes an etcd of that with cluster-init', async () => {
     const kept = '/api/v1/namespaces/default/configmaps'

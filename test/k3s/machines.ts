@@ -158,10 +158,10 @@ export class K3sMachine {
     }
   }
 
-  /** For the double; see lab/kubernetes/stages.ts. */
+  /** For the fake; see lab/kubernetes/stages.ts. */
   async injectFailures(orders: object): Promise<void> {
     const directory = '/var/lib/rancher/k3s'
-    const script = `mkdir -p ${directory} && rm -f ${directory}/double.done && cat > ${directory}/double.json && sync ${directory}/double.json`
+    const script = `mkdir -p ${directory} && rm -f ${directory}/fake.done && cat > ${directory}/fake.json && sync ${directory}/fake.json`
     await this.host.exec(['sh', '-c', script], { input: JSON.stringify(orders) })
   }
 

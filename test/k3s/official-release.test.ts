@@ -14,7 +14,7 @@ import { describeNeeds, itNeeds } from './tested-program.ts'
 const PATCHED = 'v1.33.10+k3s2'
 const MISTYPED = 'v1.83.10+k3s1'
 
-describeNeeds(['double'], 'machines without k3s, of which one has internet', () => {
+describeNeeds(['fake'], 'machines without k3s, of which one has internet', () => {
   let cluster: Cluster
   let origin: OriginServer
   let hosts: LabHost[]
@@ -89,7 +89,7 @@ describeNeeds(['double'], 'machines without k3s, of which one has internet', () 
   })
 })
 
-describeNeeds(['double'], 'a machine whose first configuration names a version that does not exist', () => {
+describeNeeds(['fake'], 'a machine whose first configuration names a version that does not exist', () => {
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 

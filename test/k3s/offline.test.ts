@@ -20,7 +20,7 @@ import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
 import { downloadSettings, publishRelease, type Release } from './releases.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
-describeNeeds(['double'], 'three machines that reach no internet', () => {
+describeNeeds(['fake'], 'three machines that reach no internet', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-offline-'))
   let cluster: Cluster
   let machines: SlotMachines

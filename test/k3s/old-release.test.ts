@@ -18,7 +18,7 @@ describe('servers with a k3s of 2021', () => {
   afterAll(() => machines.lab.destroy())
 
   itNeeds(
-    ['double'],
+    ['fake'],
     'join each other, also where one runs on without its etcd, and say which releases can change their tokens',
     async () => {
       for (const { machine } of [a, b]) {
@@ -51,12 +51,12 @@ describe('servers with a k3s of 2021', () => {
     },
   )
 
-  itNeeds(['double'], 'make the snapshot that comes before new settings', async () => {
+  itNeeds(['fake'], 'make the snapshot that comes before new settings', async () => {
     a.apply('run', planOf(a, a, [a, b], { snapshot: 'muster-1-abc' }))
     await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
   })
 
-  itNeeds(['double'], 'are emptied of pods before a reboot', async () => {
+  itNeeds(['fake'], 'are emptied of pods before a reboot', async () => {
     const pod = {
       apiVersion: 'v1',
       kind: 'Pod',

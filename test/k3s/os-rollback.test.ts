@@ -16,7 +16,7 @@ const DATA = '/api/v1/namespaces/default/configmaps'
 
 describe('three servers whose images bring k3s', () => {
   itNeeds(
-    ['double'],
+    ['fake'],
     'go back with their datastore: what was written before the upgrade is there, and nothing since',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({

@@ -12,7 +12,7 @@ import { itNeeds } from './tested-program.ts'
 
 describe('three servers that boot from slots', () => {
   itNeeds(
-    ['double'],
+    ['fake'],
     'are emptied one after another, boot another image, and are ready again',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({ name: 'k3s-os', hosts: 3, more: { os: SLOTS_SETTINGS } })

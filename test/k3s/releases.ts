@@ -13,7 +13,7 @@ export interface Release {
 
 export const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
 
-/** @param version of the double; a real program replaces it */
+/** @param version of the fake; a real program replaces it */
 export async function publishRelease(
   { program, given, version }: { program: ProgramInfo; given: string | null; version: string },
   { cluster, origin, scratch }: { cluster: Cluster; origin: OriginServer; scratch: string },

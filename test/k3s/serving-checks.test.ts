@@ -7,7 +7,7 @@ import type { K3sMachine } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'
 
-describeNeeds(['double'], 'an agent with an image that cannot start containers', () => {
+describeNeeds(['fake'], 'an agent with an image that cannot start containers', () => {
   let site: UpgradeSite
   let api: K3sMachine
   let agent: LabHost

@@ -82,7 +82,7 @@ describe('on a server of the distribution', () => {
   )
 
   // The real one's process title overwrites its environment.
-  itNeeds(['double'], 'the environment reaches k3s', async () => {
+  itNeeds(['fake'], 'the environment reaches k3s', async () => {
     const environment = await sh(`tr '\\0' '\\n' <"/proc/$(pgrep -o k3s-server)/environ"`)
     expect(environment).toContain('MUSTER_TEST_MOTTO=one token')
   })
@@ -126,8 +126,8 @@ describe('on a server of the distribution', () => {
     expect(await sh(`ls ${ELSEWHERE} 2>/dev/null`)).toBe('')
   })
 
-  itNeeds(['double'], 'archives of images are imported by the node', async () => {
-    expect(await a.machine.raw('/api/v1/nodes/node-1')).toContain('"double/airgap.tar"')
+  itNeeds(['fake'], 'archives of images are imported by the node', async () => {
+    expect(await a.machine.raw('/api/v1/nodes/node-1')).toContain('"fake/airgap.tar"')
   })
 
   itNeeds([], 'as a static pod it lies with the kubelet’s, and the manifest is gone', async () => {

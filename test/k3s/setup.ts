@@ -13,11 +13,14 @@ export async function setup(): Promise<void> {
     const variable = `${name.toUpperCase()}_BIN`
     process.stderr.write(
       binary === null
-        ? `the real ${name} was not run: this is the double (${variable}=/path/to/${name} runs the suite on the real one)\n`
+        ? `the real ${name} was not run: this is the fake (${variable}=/path/to/${name} runs the suite on the real one)\n`
         : `${name} is ${binary}\n`,
     )
   }
   if (testedK3s.has.includes('night')) return
-  for (const story of ['kept by a real systemd and a real OpenRC', 'while all machines boot another image'])
-    process.stderr.write(`left out, for it needs night: k3s ${story}\n`)
+  for (const scenario of [
+    'kept by a real systemd and a real OpenRC',
+    'while all machines boot another image',
+  ])
+    process.stderr.write(`left out, for it needs night: k3s ${scenario}\n`)
 }

@@ -1,4 +1,4 @@
-/** Rule 15, on whole daemons. The double runs no controllers, so the test makes the pods. */
+/** Rule 15, on whole daemons. The fake runs no controllers, so the test makes the pods. */
 import { afterAll, beforeAll, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -15,7 +15,7 @@ const Items = z.object({
 })
 const TIMEOUT_S = 240
 
-describeNeeds(['double'], 'three servers and an agent', () => {
+describeNeeds(['fake'], 'three servers and an agent', () => {
   let cluster: Cluster
   let buttons: PowerButtons
   let hosts: readonly LabHost[]

@@ -1,5 +1,5 @@
 /**
- * Which program the tests run on: the double, or the real one in K3S_BIN=/path/to/k3s or K0S_BIN. Tests whose
+ * Which program the tests run on: the fake, or the real one in K3S_BIN=/path/to/k3s or K0S_BIN. Tests whose
  * needs it does not meet are listed as skipped.
  */
 import { execFileSync } from 'node:child_process'
@@ -11,7 +11,7 @@ import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { leaveOut } from '../left-out.ts'
 
 /**
- * `node`: a kubelet, and so a Node. `containerd`: real containers. `double`: failures can be injected.
+ * `node`: a kubelet, and so a Node. `containerd`: real containers. `fake`: failures can be injected.
  * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, K3S_NIGHT=1.
  * `images`: the release's images are there for its kubelets.
  */
@@ -19,14 +19,14 @@ export type Capability =
   | 'real'
   | 'node'
   | 'containerd'
-  | 'double'
+  | 'fake'
   | 'versions'
   | 'rotation'
   | 'night'
   | 'images'
 
 export interface TestedProgram {
-  /** Null for the double. */
+  /** Null for the fake. */
   readonly binary: string | null
   /** Null without a next version. */
   readonly next: string | null
@@ -60,7 +60,7 @@ export function testedProgram(
       binary: null,
       next: null,
       images: null,
-      has: ['node', 'double', 'versions', 'rotation', ...night],
+      has: ['node', 'fake', 'versions', 'rotation', ...night],
       ...same(),
     }
   const next = fileIn(env, `${name}_BIN_NEXT`)

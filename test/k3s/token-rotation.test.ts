@@ -102,7 +102,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
 
   itNeeds(
     // The real one accepts an agent by its certificate, whatever its token.
-    ['double'],
+    ['fake'],
     'come in as agents too, whose turn was not yet, and are told the other token while they run',
     async () => {
       move(b)

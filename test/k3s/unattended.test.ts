@@ -117,7 +117,7 @@ itNeeds(
 
 // The real k3s 1.36.3 did this in one of six starts with expired certificates.
 itNeeds(
-  ['double'],
+  ['fake'],
   'a k3s that goes on showing its expired certificate, and refuses itself, is restarted',
   async () => {
     const since = new Date().toISOString()
@@ -153,7 +153,7 @@ itNeeds([], 'a server whose API hangs gives the shared address to another', asyn
 
 itNeeds([], 'a k3s that hangs for good, with its datastore, is restarted', async () => {
   const since = new Date().toISOString()
-  // The double's etcd is a process of its own.
+  // The fake's etcd is a process of its own.
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
   for (const pid of pids) signal(pid, 'SIGSTOP')
   await expect

@@ -1,5 +1,5 @@
 /**
- * The story of docs/volumes.md on the real k3s with local-path: SQLite in a Deployment and PostgreSQL in a StatefulSet,
+ * The end-to-end test of docs/volumes.md on the real k3s with local-path: SQLite in a Deployment and PostgreSQL in a StatefulSet,
  * both writing all the time. The bucket is SeaweedFS, from WEED_BIN. Each test builds on those before it.
  */
 import { readFileSync } from 'node:fs'
@@ -98,9 +98,9 @@ const soundRows = (said: string): number =>
 
 const NAME = 'databases on local volumes'
 if (WEED === null) leaveOut(NAME, 'WEED_BIN')
-else describeNeeds(['containerd', 'images'], NAME, story)
+else describeNeeds(['containerd', 'images'], NAME, scenario)
 
-function story(): void {
+function scenario(): void {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
@@ -334,7 +334,7 @@ function story(): void {
     for (const { claim } of APPS) await muster(`volume save ${claim}`)
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
     await form(cluster.lab.hosts.slice(2, 4))
-    await muster(`${written('snapshot restore').replace('NAME', automatic)} --yes`)
+    await muster(`snapshot restore s3://backups/shop-12/${automatic} --yes`)
     await muster('status --wait ready --timeout 15m')
     await sale.untilBack()
     for (const app of APPS) await untilAnswers(app)

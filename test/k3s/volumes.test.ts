@@ -1,9 +1,9 @@
 /**
- * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the double can play all of it;
+ * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the fake can play all of it;
  * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
  */
 import { cpSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -21,7 +21,7 @@ const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 const RECORD = `/api/v1/namespaces/kube-system/configmaps/${recordName('pvc-till')}`
 const FOLDER = `${SHARED_PATH}/usb`
 
-describeNeeds(['double'], 'a volume on an agent', () => {
+describeNeeds(['fake'], 'a volume on an agent', () => {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
@@ -117,25 +117,41 @@ describeNeeds(['double'], 'a volume on an agent', () => {
       expect.stringContaining('cancelled by an operator'),
       200,
     ])
+    await muster('volume save till')
+    const superseded = tries(`volume move till --to ${agent.name} --yes`)
+    await expect.poll(volume, SOON).toBe(404)
+    const restoring = tries('volume restore till --yes')
+    expect((await superseded).stderr).toContain('cancelled by a restore')
+    await muster('volume cancel till')
+    expect([(await restoring).stderr, await volume()]).toEqual([
+      expect.stringContaining('cancels the running move'),
+      200,
+    ])
+    await expect.poll(() => sh(agent, `ls ${dirname(PATH)}/.muster`), SOON).toBe('')
+    await write(server, 'thursday night')
     const moving = tries(`volume move till --to ${agent.name} --yes`)
     await expect.poll(volume, SOON).toBe(404)
     await Promise.all([cluster.lab.powerOff(server), moving])
     await comeBack(server)
-    await expect.poll(till, SOON).toMatchObject({ machine: server.name, outcome: { ok: false } })
-    expect([await volume(), await books(server)]).toEqual([200, 'thursday'])
+    await expect.poll(till, SOON).toMatchObject({ machine: server.name, order: null, outcome: { ok: false } })
+    expect([await volume(), await books(server)]).toEqual([200, 'thursday night'])
     await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
       body: { metadata: { finalizers: [] } },
     })
     expect(await muster(`volume move till --to ${agent.name} --yes`)).not.toContain('could not be copied')
-    expect(await books(agent)).toBe('thursday')
+    expect(await books(agent)).toBe('thursday night')
   })
 
   it('is restored on the machine that an operator names from a laptop', async () => {
+    await write(agent, 'thursday')
+    await muster('volume save till')
     const laptop = await cluster.lab.addHost()
     const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
     const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: PATIENCE_MS }))
     await muster(`operator add ${await type(`operator new ${DISK_PATH}/key.pem`)} --yes`)
     await type(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
+    await type(`--cluster shop volume get till . --output ${DISK_PATH}/copy`)
+    expect(await sh(laptop, `cat ${DISK_PATH}/copy/books`)).toBe('thursday')
     await type(`--cluster shop volume restore till --on ${server.name} --yes`)
     expect(await books(server)).toBe('thursday')
     await type(`--cluster shop volume move till --to ${agent.name} --yes`)

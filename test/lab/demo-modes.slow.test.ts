@@ -13,7 +13,7 @@ it.for(MODES)('$mode', async ({ mode, shows }) => {
   expect(await play(...mode)).toContain(shows)
 })
 
-it('downloads k3s and checks it, and says why a double takes its place if that fails', async ({
+it('downloads k3s and checks it, and says why a fake takes its place if that fails', async ({
   onTestFinished,
 }) => {
   const nodes = makeNodes()
@@ -32,8 +32,8 @@ it('downloads k3s and checks it, and says why a double takes its place if that f
   }
   const right = await said(sha256(bytes))
   expect(right).toContain(`k3s ${version} has the expected checksum`)
-  expect(right).not.toContain('double')
-  expect(await said('0'.repeat(64))).toMatch(/a double takes the place of k3s: .* has the SHA-256/)
+  expect(right).not.toContain('fake')
+  expect(await said('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
 it('--keep leaves machines that answer, until they are taken away', async () => {

@@ -96,7 +96,7 @@ describe('the command line of the demo', () => {
     expect(parseOptions(['--rollout-bad', '--nodes', '5']).rollout).toBe('bad')
   })
 
-  it('takes etcd, the double of k3s, or a k3s that is there', () => {
+  it('takes etcd, the fake k3s, or a k3s that is there', () => {
     expect(parseOptions([]).k3s).toBeNull()
     expect(parseOptions(['--distribution', 'k3s']).k3s).toEqual({ binary: null, hasKubelets: false })
     const binary = process.execPath

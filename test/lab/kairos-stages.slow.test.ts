@@ -1,4 +1,4 @@
-/** A real image with a root of its own. kairos-agent is a double that writes down. */
+/** A real image with a root of its own. kairos-agent is a fake that writes down. */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -3,6 +3,7 @@
  * Kubernetes API and the transport of peer calls are fakes.
  */
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -11,12 +12,15 @@ import { expect, it, onTestFinished } from 'vitest'
 import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
 import { FakeKubernetes } from '../../sim/volumes/kubernetes.ts'
 import { volumesFeature } from '../../src/features/volumes/feature.ts'
+import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import type { Feature } from '../../src/host/daemon/feature.ts'
 import type { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 import { type PeerClient, startPeers } from '../../src/host/net/rpc/peers.ts'
 import { useDaemon } from '../cli/daemon.ts'
 import { run } from '../cli/run.ts'
+import { eventually } from '../eventually.ts'
+import { bucketWith } from '../features/volumes/served-repository.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 
@@ -57,8 +61,12 @@ async function serve(kubernetes: FakeKubernetes): Promise<string> {
   return JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
 }
 
-/** Starts the servers `a` and `b`, and returns `a`, to which the commands go. */
-async function startServers(kubernetes: FakeKubernetes, kind = 'k3s'): Promise<Feature> {
+/** Starts the servers `a` and `b`, and returns `a`, to which the commands go. With `s3`, they are a recovery drill. */
+async function startServers(
+  kubernetes: FakeKubernetes,
+  kind = 'k3s',
+  s3: object | null = null,
+): Promise<Feature> {
   const kubeconfig = await serve(kubernetes)
   const members = ['a', 'b'].map((id) => ({
     id,
@@ -83,16 +91,20 @@ async function startServers(kubernetes: FakeKubernetes, kind = 'k3s'): Promise<F
     const context = {
       ...peers,
       self: self.id,
-      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null, s3: null } },
+      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null, s3 } },
+      origin: { caFile: null, env: {} },
       clock: SYSTEM_CLOCK,
       log: () => undefined,
       settings: () => ({ volumeBackupsMs: 0 }),
       members: () => members,
-      status: () => ({ ...readyStatus(), self }),
+      status: () => ({ ...readyStatus(), self, cluster: { ...readyStatus().cluster, leader: 'a' } }),
       distribution: () => ({ kind }),
       kubeconfig: async () => kubeconfig,
     }
-    const feature = volumesFeature(context as never, { destinations: () => [] } as never)
+    const feature = volumesFeature(
+      context as never,
+      { destinations: () => [], isDrill: () => s3 !== null } as never,
+    )
     onTestFinished(() => void feature.stop?.())
     features.set(self.id, feature)
   }
@@ -149,4 +161,37 @@ it('says that a cluster without Kubernetes has no volumes', async () => {
   const { stderr } = await muster('list')
   expect(stderr).toContain('does not run Kubernetes')
   expect(stderr).not.toContain('on a server')
+})
+
+it('restores a backup of 0.3.0 in a drill, which only reads the bucket, although another volume has no backup', async () => {
+  const fixture = `${import.meta.dirname}/../fixtures/ff7c959e`
+  const stored = (name: string) => JSON.parse(readFileSync(`${fixture}/volume-${name}.json`, 'utf8'))
+  const { bucket, s3 } = await bucketWith(`${fixture}/node-2`)
+  const { directory } = lab()
+  const kubernetes = new FakeKubernetes()
+  kubernetes.put('secrets', stored('secret'))
+  for (const name of ['lost', 'till']) {
+    const volume = localVolume(name, 'node-1', 'default')
+    volume.spec.local.path = `${directory}/${name}`
+    kubernetes.put('persistentvolumes', volume)
+    kubernetes.put('persistentvolumeclaims', { metadata: { name, namespace: 'default' } })
+    const record = stored('record').data.record.replaceAll('till', name)
+    kubernetes.put('configmaps', { metadata: { name: recordName(`pvc-${name}`) }, data: { record } })
+  }
+  await sh('mkdir a b')
+  await startServers(kubernetes, 'k3s', s3)
+  await eventually(async () =>
+    expect(JSON.parse(await succeeds('list --json')).volumes).toMatchObject([
+      { isAwaitingRestore: true, restoreError: { message: expect.stringContaining('no backup') } },
+      { isAwaitingRestore: false, restoreError: null },
+    ]),
+  )
+  // The restore has downloaded only the newest backup, so the older one is read from the bucket.
+  const got = await succeeds(
+    `get till books --at ${new Date(1_798_510_711_000).toISOString()} --output ${directory}/old --json`,
+  )
+  expect(JSON.parse(got).backup.store).toBe('bucket')
+  expect(await sh('cat old till/books')).toBe('monday\ntuesday')
+  expect(await succeeds('save till')).toMatch(/consistent; on [ab]$/m)
+  expect(bucket.asked.filter((request) => !/^(GET|HEAD) /.test(request))).toEqual([])
 })

@@ -2,17 +2,19 @@ import { execa } from 'execa'
 import { expect, it } from 'vitest'
 
 const SCRIPT = `
-const { limitReceiveWindow } = await import('./src/features/volumes/backup-server/receive-window.ts')
-const server = net.createServer()
-await events.once(server.listen(0, '127.0.0.1'), 'listening')
-for (const name of ['other', 'lo']) {
+const { listenWithSmallWindow } = await import('./src/features/volumes/backup-server/receive-window.ts')
+const env = { ...process.env }
+for (const name of ['other', 'lo', 'without-perl']) {
   fs.writeFileSync('/var/run/wireguard/' + name + '.sock', '')
-  await limitReceiveWindow(server, '127.0.0.1')
-  console.log(/rb(\\d+)/.exec(child_process.execSync('ss -ltm'))[1])
-}
-server.close()`
+  if (name === 'without-perl') process.env.PATH = '/run'
+  const server = http.createServer((_, response) =>
+    response.end(/rb(\\d+)/.exec(child_process.execSync('ss -tm sport ' + server.address().port, { env }))[1]))
+  await listenWithSmallWindow(server, '127.0.0.1')
+  console.log(await (await fetch('http://127.0.0.1:' + server.address().port)).text())
+  server.close().closeAllConnections()
+}`
 
-it('limits the receive buffer of backups only on an interface of wireguard-go', async () => {
+it('limits the receive buffer of backups only on an interface of wireguard-go, and still listens without Perl', async () => {
   const setUp = 'ip link set lo up; mount -t tmpfs run /run; mkdir /run/wireguard; exec "$0" -e "$1"'
   const { stdout } = await execa('unshare', [
     '--net',
@@ -23,7 +25,8 @@ it('limits the receive buffer of backups only on an interface of wireguard-go', 
     process.execPath,
     SCRIPT,
   ])
-  const [usual, limited] = stdout.split('\n').map(Number)
+  const [usual, limited, withoutPerl] = stdout.split('\n').map(Number)
   expect(usual).toBeGreaterThan(48 * 1024)
+  expect(withoutPerl).toBe(usual)
   expect(limited).toBe(48 * 1024)
 })

@@ -1,5 +1,5 @@
 /**
- * What walkthrough.test.ts takes from the pages. It is apart from the story so that `npm test` can tell, without
+ * What walkthrough.test.ts takes from the pages. It is apart from the scenario so that `npm test` can tell, without
  * machines, that the pages still have all this, and which of their commands nobody plays.
  */
 import { block, command, type DocCommand, shownFile } from '../../lab/manual/pages.ts'

@@ -1,4 +1,4 @@
-/** The story's stage: a laptop and four machines on a LAN without a way out, and the person who types there. */
+/** The test environment: a laptop and four machines on a LAN without a way out, and the person who types there. */
 import { appendFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'

@@ -1,5 +1,5 @@
 /**
- * What the story needs beforehand: two releases of k3s, and an app. With the real k3s
+ * What the scenario needs beforehand: two releases of k3s, and an app. With the real k3s
  * the machines also need what they would otherwise pull from a registry.
  */
 
@@ -37,17 +37,17 @@ export interface Releases {
 
 export async function supply(shop: Shop): Promise<Releases> {
   const { binary, next } = testedK3s
-  if (binary === null) return doubles(shop)
+  if (binary === null) return fakes(shop)
   const appImage = join(shop.directory, 'app.tar')
   await writeImages(appImage, [{ names: [APP_IMAGE], files: ['/usr/bin/busybox'], command: [] }])
   for (const rack of shop.racks) await fitForKubelet(shop, rack, appImage)
   return { first: await real(binary), next: next === null ? null : await real(next) }
 }
 
-async function doubles(shop: Shop): Promise<Releases> {
+async function fakes(shop: Shop): Promise<Releases> {
   // The machines do not see the checkout.
   copyFileSync(process.execPath, join(shop.directory, 'shared/node'))
-  const double = async (version: string): Promise<Release> => ({
+  const fake = async (version: string): Promise<Release> => ({
     path: await installK3s(join(shop.directory, version), {
       version,
       tempo: TEMPO,
@@ -55,7 +55,7 @@ async function doubles(shop: Shop): Promise<Releases> {
     }),
     version,
   })
-  return { first: await double(FIRST_VERSION), next: await double(NEXT_VERSION) }
+  return { first: await fake(FIRST_VERSION), next: await fake(NEXT_VERSION) }
 }
 
 async function real(path: string): Promise<Release> {

@@ -44,7 +44,7 @@ beforeAll(async () => {
   const say = (line: string) => process.stderr.write(`${line}\n`)
   await installMissing('lab', say)
   if (testedK3s.binary !== null) await installMissing('pods', say)
-  say(`k3s is ${testedK3s.binary ?? 'the double'}; dist/manual gets a transcript, and the machines’ journals`)
+  say(`k3s is ${testedK3s.binary ?? 'the fake'}; dist/manual gets a transcript, and the machines’ journals`)
   shop = await Shop.open()
   ;[rack1, rack2, rack3, rack4] = shop.racks
   laptop = shop.laptop

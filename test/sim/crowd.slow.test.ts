@@ -8,14 +8,14 @@ describe('a crowd', () => {
   test('joins three founders one by one, and nobody’s work grows with the square of it', async () => {
     const machines = Array.from({ length: COUNT }, (_, i) => (i < 3 ? {} : { startAt: 2_000 + i * 20 }))
     const network = { behindEvery: 4 }
-    const story = scheduleOf({
+    const scenario = scheduleOf({
       expect: 3,
       machines,
       distribution: 'none',
       network,
       calmAt: 2_000 + COUNT * 20,
     })
-    const result = await runSchedule({ ...story, cluster: { ...story.cluster, maxNodes: 2 * COUNT } })
+    const result = await runSchedule({ ...scenario, cluster: { ...scenario.cluster, maxNodes: 2 * COUNT } })
     expect(result.violation).toBeNull()
     expect(result.readyAt).not.toBeNull()
     expect(result.counts.get('newcomers')).toBe(COUNT - 3)
@@ -29,8 +29,8 @@ describe('a crowd', () => {
   test('gets in although servers take few connections of newcomers at once', async () => {
     const machines = Array.from({ length: COUNT }, (_, i) => (i < 3 ? {} : { startAt: 2_000 }))
     const network = { strangersMax: 15 }
-    const story = scheduleOf({ expect: 3, machines, distribution: 'none', network, calmAt: 3_000 })
-    const result = await runSchedule({ ...story, cluster: { ...story.cluster, maxNodes: 2 * COUNT } })
+    const scenario = scheduleOf({ expect: 3, machines, distribution: 'none', network, calmAt: 3_000 })
+    const result = await runSchedule({ ...scenario, cluster: { ...scenario.cluster, maxNodes: 2 * COUNT } })
     expect(result.violation).toBeNull()
     expect(result.readyAt).not.toBeNull()
     expect(result.counts.get('connections turned away')).toBeGreaterThan(0)

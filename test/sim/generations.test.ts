@@ -55,20 +55,20 @@ describe('two of three servers that are lost for good', () => {
   })
 
   test('take its agents along when an operator signs, and newcomers come in again', async () => {
-    const story: Scenario = {
+    const scenario: Scenario = {
       ...signed,
       expect: 4,
       machines: [...machines(4), { startAt: 90_000 }],
       servers: 3,
     }
-    const formed = await play({ ...story, machines: machines(4), calmAt: 60_000 })
+    const formed = await play({ ...scenario, machines: machines(4), calmAt: 60_000 })
     const servers = [0, 1, 2, 3].filter((i) =>
       planOf(formed.machine(0)).voters.includes(formed.machine(i).keys.id),
     )
     const [one, two, third] = servers
     if (one === undefined || two === undefined || third === undefined) throw new Error('no three servers')
     const faults = [dies(60_000, one), dies(60_000, two), recover(70_000, third, true)]
-    const played = await play({ ...story, faults, calmAt: 91_000 })
+    const played = await play({ ...scenario, faults, calmAt: 91_000 })
     ends(played)
     const plan = planOf(played.machine(third))
     expect(plan.members).toHaveLength(3)

@@ -87,15 +87,15 @@ describe('disks', () => {
   })
 
   test('power is cut everywhere, and the site comes back, also without one of its servers', async () => {
-    const story: Scenario = { expect: 3, machines: machines(3) }
+    const scenario: Scenario = { expect: 3, machines: machines(3) }
     const all = await play({
-      ...story,
+      ...scenario,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 9_000, 30_000] }],
       calmAt: 91_000,
     })
     ends(all)
     const two = await play({
-      ...story,
+      ...scenario,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 2_000, 600_000] }],
       calmAt: 700_000,
       endAt: 90_000,

@@ -1,4 +1,4 @@
-/** Each story also undergoes all checks of any seed. Hazards in unbuilt parts of the core have none. */
+/** Each scenario also undergoes all checks of any seed. Hazards in unbuilt parts of the core have none. */
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine.ts'
@@ -62,7 +62,7 @@ describe('founding', () => {
 
   test('4: two geneses meet: both run on, a newcomer waits, nobody’s data is touched', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
-    const story: Scenario = {
+    const scenario: Scenario = {
       expect: 2,
       machines: [{ startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 70_000 }],
       faults: [apart],
@@ -70,7 +70,7 @@ describe('founding', () => {
       endAt: 200_000,
     }
     let ending: FinalWorld | null = null
-    const { violation, excuse } = await runSchedule(scheduleOf(story), null, (end) => {
+    const { violation, excuse } = await runSchedule(scheduleOf(scenario), null, (end) => {
       ending = end
     })
     expect(violation).toBeNull()
@@ -110,8 +110,8 @@ describe('founding', () => {
     const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, stalls: true }
     for (const seed of [1, 2, 3]) {
       const network = { delaysMs: [100] }
-      const story = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
-      const played = await play(story)
+      const scenario = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
+      const played = await play(scenario)
       ends(played)
       expect(played.count('foundings stalled')).toBeGreaterThan(0)
       expect(played.readyAt).toBeLessThan(60_000)
@@ -236,9 +236,9 @@ describe('the datastore', () => {
   )
 
   test('13: the join target dies: the joiner is told another one', async () => {
-    const story: Scenario = { expect: 5, machines: machines(5), servers: 5 }
-    const machine = await initialiserOf(story)
-    const played = await play({ ...story, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
+    const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
+    const machine = await initialiserOf(scenario)
+    const played = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
     ends(played)
     for (const each of played.machines) {
       expect(each.datastore.serves(planOf(each).datastore.clusterId)).toBe(true)
@@ -274,14 +274,14 @@ describe('a host whose commands', () => {
   test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
     '18: of the mesh come late (%s) is in the plan meanwhile, serves nobody, and is ready when they do',
     async (kind) => {
-      const story: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
-      const meanwhile = await play({ ...story, calmAt: 90_000, endAt: 80_000 })
+      const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
+      const meanwhile = await play({ ...scenario, calmAt: 90_000, endAt: 80_000 })
       const late = meanwhile.machine(1)
       expect(planOf(late).members).toHaveLength(3)
       expect(stageOf(late)).toBe('meshing')
       expect(late.datastore.data).toBeNull()
       expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
-      const played = await play({ ...story, calmAt: 90_000 })
+      const played = await play({ ...scenario, calmAt: 90_000 })
       ends(played)
       expect(played.count('datastores made')).toBe(1)
     },
@@ -289,17 +289,17 @@ describe('a host whose commands', () => {
 
   test('of the mesh hang keeps its peers, and learns of a newcomer when they go on', async () => {
     const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
-    const story: Scenario = {
+    const scenario: Scenario = {
       expect: 3,
       machines: [...machines(3), { startAt: 50_000 }],
       faults,
       calmAt: 100_000,
     }
-    const meanwhile = await play({ ...story, endAt: 90_000 })
+    const meanwhile = await play({ ...scenario, endAt: 90_000 })
     const knows = (of: ScenarioResult, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
     expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
     expect(stageOf(meanwhile.machine(1))).toBe('ready')
-    const played = await play(story)
+    const played = await play(scenario)
     ends(played)
     expect(knows(played, 3)).toBe(true)
   })
@@ -307,15 +307,15 @@ describe('a host whose commands', () => {
   test.each(['etcd', 'k3s'] as const)(
     'of %s fail on the initialiser gives its turn up, and joins what another made',
     async (distribution) => {
-      const story: Scenario = { expect: 3, machines: machines(3), distribution }
-      const machine = await initialiserOf(story)
+      const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
+      const machine = await initialiserOf(scenario)
       const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 300_000 }]
-      const meanwhile = await play({ ...story, faults, calmAt: 300_000, endAt: 290_000 })
+      const meanwhile = await play({ ...scenario, faults, calmAt: 300_000, endAt: 290_000 })
       expect(problemsOf(meanwhile.machine(machine))).toContain('datastore.keeps-failing')
       expect(
         meanwhile.machine(machine).datastore.serves(planOf(meanwhile.machine(machine)).datastore.clusterId),
       ).toBe(false)
-      const played = await play({ ...story, faults, calmAt: 300_000 })
+      const played = await play({ ...scenario, faults, calmAt: 300_000 })
       ends(played)
       expect(played.count('datastores made')).toBe(1)
       expect(planOf(played.machine(0)).datastore.initialiser).not.toBe(played.machine(machine).keys.id)
@@ -323,12 +323,12 @@ describe('a host whose commands', () => {
   )
 
   test('of etcd fail on a joiner lets the others join before it', async () => {
-    const story: Scenario = { expect: 5, machines: machines(5), servers: 5 }
-    const machine = ((await initialiserOf(story)) + 1) % 5
+    const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
+    const machine = ((await initialiserOf(scenario)) + 1) % 5
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
-    const meanwhile = await play({ ...story, faults, calmAt: 1_500_000, endAt: 1_490_000 })
+    const meanwhile = await play({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
     expect(planOf(meanwhile.machine(machine)).datastore.members).toHaveLength(4)
-    const played = await play({ ...story, faults, calmAt: 1_500_000 })
+    const played = await play({ ...scenario, faults, calmAt: 1_500_000 })
     ends(played)
     expect(planOf(played.machine(machine)).datastore.members).toHaveLength(5)
   })
@@ -336,7 +336,7 @@ describe('a host whose commands', () => {
 
 describe('strangers with the token', () => {
   const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
-  const story: Scenario = {
+  const scenario: Scenario = {
     expect: 1,
     machines: [{}, ...crowd.map((machine) => ({ ...machine, preference: 'prefer' as const }))],
     servers: 5,
@@ -345,7 +345,7 @@ describe('strangers with the token', () => {
   }
 
   test('28: join a cluster of one as agents, as many as it has place for, and outvote nobody', async () => {
-    const played = await play({ ...story, endAt: 400_000 })
+    const played = await play({ ...scenario, endAt: 400_000 })
     const plan = planOf(played.machine(0))
     expect(plan.voters).toEqual([played.machine(0).keys.id])
     expect(plan.members).toHaveLength(6)
@@ -357,7 +357,7 @@ describe('strangers with the token', () => {
 
   test('28: lie besides, and the only server is believed, not they', async () => {
     const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
-    const played = await play({ ...story, liar, endAt: 400_000 })
+    const played = await play({ ...scenario, liar, endAt: 400_000 })
     expect(planOf(played.machine(0)).voters).toEqual([played.machine(0).keys.id])
     expect(played.count('lies')).toBeGreaterThan(1_000)
     expect(stageOf(played.machine(0))).toBe('ready')
@@ -398,14 +398,14 @@ describe('network and clocks', () => {
       kind: 'clock-jump',
       byMs,
     })
-    const story: Scenario = {
+    const scenario: Scenario = {
       expect: 3,
       machines: [{ wallOffsetMs: 3_600_000 }, { wallOffsetMs: -3_600_000 }, { driftPpm: 500 }],
       calmAt: 40_000,
     }
-    const quiet = await play({ ...story, faults: [crash(20_000, 1, 1_000)] })
+    const quiet = await play({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
     const wild = await play({
-      ...story,
+      ...scenario,
       faults: [jump(100, 0, 86_400_000), jump(10_000, 1, -86_400_000), crash(20_000, 1, 1_000)],
     })
     ends(quiet)

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { installK0s } from '../../lab/k0s/install.ts'
 import { bootstrapToken, joinToken } from '../../src/host/distribution/k0s/tokens.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'muster-k0s-double-'))
+const root = mkdtempSync(join(tmpdir(), 'muster-k0s-fake-'))
 const k0s = join(root, 'k0s')
 const own = ['--data-dir', join(root, 'data'), '--status-socket', join(root, 'status.sock')]
 
@@ -18,7 +18,7 @@ afterAll(() => rmSync(root, { recursive: true }))
 const run = (...args: string[]) =>
   execa(k0s, [...args], { reject: false, env: { PATH: process.env.PATH ?? '' }, extendEnv: false })
 
-describe('the double of k0s', () => {
+describe('the fake k0s', () => {
   it('says its version and nothing else, as k0s does', async () => {
     expect((await run('version')).stdout).toBe('v1.36.1+k0s.0')
   })

@@ -10,7 +10,7 @@ import { installK3s } from '../../lab/k3s/install.ts'
 import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
 import { k3sExitReason } from '../../src/host/distribution/k3s/exit-reason.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'muster-k3s-double-'))
+const root = mkdtempSync(join(tmpdir(), 'muster-k3s-fake-'))
 const k3s = join(root, 'k3s')
 const env = { PATH: process.env.PATH ?? '' }
 
@@ -21,7 +21,7 @@ afterAll(() => rmSync(root, { recursive: true }))
 
 const run = (...args: string[]) => execa(k3s, args, { reject: false, env, extendEnv: false })
 
-describe('the double of k3s', () => {
+describe('the fake k3s', () => {
   it('says its version as k3s does, and is another file in another version', async () => {
     const before = createHash('sha256').update(readFileSync(k3s)).digest('hex')
     expect((await run('--version')).stdout).toMatch(
@@ -93,7 +93,7 @@ describe('the double of k3s', () => {
   )
 })
 
-it('the double does not start as v1.35.1+k3s1 on data without authorities, and muster understands', async () => {
+it('the fake does not start as v1.35.1+k3s1 on data without authorities, and muster understands', async () => {
   const directory = join(root, 'half')
   saveAuthorities(join(directory, 'server'), await makeAuthorities())
   mkdirSync(join(directory, 'server/db/etcd/member/wal'), { recursive: true })

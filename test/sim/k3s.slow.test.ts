@@ -1,5 +1,5 @@
 /**
- * Where k3s differs from a bare datastore. In each story the oracles also check what holds in any seed: never
+ * Where k3s differs from a bare datastore. In each scenario the oracles also check what holds in any seed: never
  * two servers down by our hand, servers before agents, a snapshot first, no minor skipped.
  */
 import { describe, expect, test } from 'vitest'
@@ -71,10 +71,10 @@ describe('k3s forms', () => {
   )
 
   test('13: the server through which others came dies: agents and joiners use another', async () => {
-    const story: Scenario = { ...five, servers: 3 }
-    const machine = await initialiserOf(story)
+    const scenario: Scenario = { ...five, servers: 3 }
+    const machine = await initialiserOf(scenario)
     const played = await play({
-      ...story,
+      ...scenario,
       faults: [crash(60_000, machine, 120_000)],
       calmAt: 62_000,
       endAt: 100_000,
@@ -244,11 +244,11 @@ describe('a rollout', () => {
   })
 
   test('of one server alone asks for the downtime first', async () => {
-    const story: Scenario = { ...three, expect: 1, machines: machines(1) }
-    const asked = await play({ ...story, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
+    const scenario: Scenario = { ...three, expect: 1, machines: machines(1) }
+    const asked = await play({ ...scenario, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
     expect(planOf(asked.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })
-    const played = await play({ ...story, faults: [accepted], calmAt: 61_000 })
+    const played = await play({ ...scenario, faults: [accepted], calmAt: 61_000 })
     ends(played)
     expect(rolloutIn(played).state).toBe('done')
     expect(played.count('k3s restarts')).toBe(1)

@@ -136,9 +136,9 @@ describe('servers lost', () => {
     const { servers } = await roles()
     const [sleeper, gone, giver] = servers
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
-    const story: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
+    const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
     const faults = [command(60_000, giver, 'remove', gone), crash(75_000, sleeper, 30_000)]
-    const played = await play({ ...story, faults, calmAt: 106_000 })
+    const played = await play({ ...scenario, faults, calmAt: 106_000 })
     ends(played)
     const plan = planOf(played.machine(sleeper))
     expect(plan.voters).not.toContain(played.machine(gone).keys.id)

@@ -1,5 +1,5 @@
 /**
- * Runs a story in the simulator, for a test to check the result. MUSTER_TELL=1 also prints the play, like
+ * Runs a scenario in the simulator, for a test to check the result. MUSTER_TELL=1 also prints the play, like
  * `npm run sim -- --seed`.
  */
 import { expect } from 'vitest'
@@ -19,10 +19,10 @@ export interface ScenarioResult extends FinalWorld {
 
 const isTold = process.env.MUSTER_TELL === '1'
 
-export async function play(story: Scenario): Promise<ScenarioResult> {
+export async function play(scenario: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
   const trace = isTold ? createTrace(console.log, { everything: false, hears: true }) : null
-  const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(story), trace, (end) => {
+  const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(scenario), trace, (end) => {
     ending = end
   })
   expect(violation).toBeNull()
@@ -58,9 +58,9 @@ export const crash = (at: number, machine: number, offMs: number, more: Partial<
   ({ at, machine, kind: 'crash', point: null, skip: 0, power: true, offMs, ...more }) as Fault
 export const ends = (played: ScenarioResult): void => expect(played.readyAt).not.toBeNull()
 
-/** Without the story's faults. */
-export async function initialiserOf(story: Scenario): Promise<number> {
-  const { machines } = await play(story)
+/** Without the scenario's faults. */
+export async function initialiserOf(scenario: Scenario): Promise<number> {
+  const { machines } = await play(scenario)
   const [first] = machines
   return machines.findIndex(
     ({ keys }) => first !== undefined && keys.id === planOf(first).datastore.members[0],

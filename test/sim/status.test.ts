@@ -10,7 +10,7 @@ import type { Durable } from '../../src/core/state.ts'
 import { type Actor, followersOf, formed, leaderOf } from '../core/cast.ts'
 
 /** The oracle saw the whole formation; `read` returns the rules that the status breaks. */
-async function story(
+async function scenario(
   toldProblems: readonly HostProblem[] = [],
 ): Promise<{ readonly actor: Actor; readonly read: () => string[] }> {
   const stage = await formed({ count: 3 })
@@ -75,27 +75,27 @@ const shows = ({ state }: Actor, certified: CertifiedPlan): void => {
 }
 
 test('a leader that nobody elected is found', async () => {
-  const { actor, read } = await story()
+  const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: actor.id })
   expect(read().join()).toContain('who was never elected in it')
 })
 
 test('a term that nobody led is found', async () => {
-  const { actor, read } = await story()
+  const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: null })
   Object.assign(actor.state.replication, { leaderTerm: term(77) })
   expect(read().join()).toContain('which nobody ever led')
 })
 
 test('a plan that is not on the disk is found', async () => {
-  const { actor, read } = await story()
+  const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   shows(actor, { ...certified, index: certified.index + 1 })
   expect(read().join()).toContain(`and its disk has ${certified.index}`)
 })
 
 test('an address that is another’s is found', async () => {
-  const { actor, read } = await story()
+  const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   const [one, two, ...rest] = certified.plan.members
   if (one === undefined || two === undefined) throw new Error('no members')
@@ -111,6 +111,6 @@ test('what the host said is wrong, and no status shows, is found', async () => {
     message: 'it failed',
     hint: 'mend it',
   } as const
-  const { read } = await story([failed])
+  const { read } = await scenario([failed])
   expect(read().join()).toContain('does not show mesh.failed')
 })

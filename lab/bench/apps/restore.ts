@@ -6,10 +6,11 @@ import type { Shop } from './shop.ts'
 
 const FILL =
   'for n in $(busybox seq 500); do busybox dd if=/dev/urandom of=photo-$n bs=2000000 count=1 status=none; done'
+const FILL_MS = 600_000
 const CHECKSUM = 'busybox cat photo-* | busybox md5sum'
 
 const inTill = (shop: Shop, script: string) =>
-  shop.kubectl(['exec', 'deploy/till', '--', 'busybox', 'sh', '-ec', `cd /data; ${script}`])
+  shop.kubectl(['exec', 'deploy/till', '--', 'busybox', 'sh', '-ec', `cd /data; ${script}`], '', FILL_MS)
 
 export async function saveAndRestore(shop: Shop, runs: number, say: Say): Promise<Figure[]> {
   const checksum = await inTill(shop, `${FILL}; ${CHECKSUM}`)
@@ -41,11 +42,14 @@ export async function saveAndMove(shop: Shop, say: Say): Promise<Figure[]> {
     shop.servers.map(({ name }) => name),
     () => shop.muster('volume', 'save', 'till').then(say),
   )
+  if (calls.ok + calls.failed === 0) throw new Error('no calls were made during the backup')
+  say(`  calls by name: ${calls.ok} succeeded, ${calls.failed} failed`)
   const failed = calls.failed + shop.failuresSince('shop', savedFrom).length
   const movedFrom = Date.now()
   say(await shop.muster('volume', 'move', 'till', '--yes'))
   await shop.untilWell()
-  const downtime = outageOf(shop, 'till', shop.failuresSince('till', movedFrom)[0]?.at ?? movedFrom, say)
+  const downFrom = Math.min(Date.now(), ...shop.failuresSince('till', movedFrom).map(({ at }) => at))
+  const downtime = outageOf(shop, 'till', downFrom, say)
   if ((await inTill(shop, `${CHECKSUM}; busybox rm photo-*`)) !== checksum)
     throw new Error('the moved files differ')
   return [

@@ -135,8 +135,10 @@ export class Shop {
     return found
   }
 
-  async kubectl(words: readonly string[], input = ''): Promise<string> {
-    return succeeded(await this.#anyServer().exec([this.#parts.k3s, 'kubectl', ...words], { input }))
+  async kubectl(words: readonly string[], input = '', timeoutMs = 120_000): Promise<string> {
+    return succeeded(
+      await this.#anyServer().exec([this.#parts.k3s, 'kubectl', ...words], { input, timeoutMs }),
+    )
   }
 
   async muster(...words: string[]): Promise<string> {

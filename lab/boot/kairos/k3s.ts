@@ -1,4 +1,4 @@
-/** k3s' double on a system like Kairos': with the etcd that is part of the real program, and the C library of both. */
+/** The fake k3s on a system like Kairos': with the etcd that is part of the real program, and the C library of both. */
 import { copyFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { installK3s } from '../../k3s/install.ts'

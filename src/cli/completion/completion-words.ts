@@ -6,7 +6,7 @@ export interface CompletionWord {
   readonly about: string
 }
 
-/** The candidates for a value: a fixed list, or a category that the shell looks up. `text` has no candidates. */
+/** The shell completions for an argument: a fixed list, or a category such as `file`. `text` means no completions. */
 export type CompletionValue = readonly string[] | 'file' | 'directory' | 'node' | 'cluster' | 'text'
 
 export interface CompletionOption extends CompletionWord {

@@ -18,7 +18,7 @@ The Debian package and the tarball install these scripts. For other installation
 
 Machine names are completed too if the daemon is reachable.`
 
-/** Registers the command. Generating a script requires all other commands to be loaded. */
+/** Registers `muster completion`. All other commands must be loaded too, because the generated script lists them. */
 export function addCompletion(program: Command, context: Context): void {
   program
     .command('completion')

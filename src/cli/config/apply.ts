@@ -83,7 +83,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
       )
   warningAdvice(advice, context)
   if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
-    context.remark(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
+    context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted)
   const fromFile = changesBetween(current, kept)
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
@@ -93,7 +93,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
     const more = { changes: plannedChanges(current, wanted, unsaid) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
-      context.remark(
+      context.printNote(
         `Reset to defaults, because no file sets them: ${resets.flatMap(settingChangeLines).join('; ')}`,
       )
     return
@@ -136,12 +136,14 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
   if (cluster.networkId === undefined && token.token.pin === null)
-    context.remark('The daemon runs an older muster, so only the token’s network name was checked.')
+    context.printNote(
+      'The daemon is too old to verify that the token belongs to this cluster, so only the token’s network name was checked.',
+    )
 }
 
 const RESET_NOTE = ' (reset to the default: no file sets it)'
 
-/** Returns `wanted`, but with the `current` value for each path in `settings`, such as `k3s.version`. */
+/** Returns a copy of `wanted` in which the listed settings, such as `k3s.version`, keep their `current` values. */
 function keepingCurrent(
   current: ClusterSettings,
   wanted: ClusterSettings,
@@ -171,7 +173,8 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  // Reshape `operators` and `k3s.failoverAfterMs`, so that the JSON output stays compatible with earlier releases.
+  // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
+  // in `operators`, and `failoverAfterMs` is nested under `k3s`.
   const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
     ...others,
     operators: writtenKeys({ ...others, readers }),

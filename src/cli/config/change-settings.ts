@@ -56,7 +56,7 @@ interface ChangeTexts {
   /** Extra fields for the JSON output of a dry run. */
   readonly more?: object
   /** A note that is shown before the confirmation prompt. */
-  readonly remark?: string
+  readonly note?: string
   readonly unchanged?: string
   /** The manifests to upload with the change. */
   readonly manifests?: readonly LocalManifest[]
@@ -74,7 +74,7 @@ export async function changeSettings(
   {
     about = () => '',
     more = {},
-    remark,
+    note,
     unchanged = SAME,
     manifests = [],
     prepare = async () => undefined,
@@ -94,7 +94,7 @@ export async function changeSettings(
   ).map(plain)
   const lines = diffLines(changes, about)
   if (options.dryRun === true) {
-    if (options.json !== true) context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))
+    if (options.json !== true) context.print([...lines, ...deletions, ...(note ? [note] : [])].join('\n'))
     await requireAccepted(await settingsCommand(current, wanted, options, context), options, context, preview)
     return options.json === true ? context.printJson(preview) : undefined
   }
@@ -104,13 +104,11 @@ export async function changeSettings(
     const command = await settingsCommand(current, wanted, options, context)
     const level = await levelLines(command, options, context)
     await confirm(
-      ['For all machines:', ...lines, ...effects, ...deletions, ...(remark ? [remark] : []), ...level].join(
-        '\n',
-      ),
+      ['For all machines:', ...lines, ...effects, ...deletions, ...(note ? [note] : []), ...level].join('\n'),
       context.io,
     )
     await raiseFor(command, options, context)
-  } else for (const line of deletions) context.remark(line)
+  } else for (const line of deletions) context.printNote(line)
   await uploadManifests(manifests, options, context)
   await prepare()
   await sendAndPrintSettings(current, wanted, options, context)
@@ -167,7 +165,7 @@ export async function effectLines(
 
 /** Prints configuration warnings, for example about a manifest that Kubernetes will reject. */
 export function warningAdvice(advice: readonly HostProblem[], context: Context): void {
-  for (const { message, hint } of advice) context.remark(`warning: ${message}; ${hint}`)
+  for (const { message, hint } of advice) context.printNote(`warning: ${message}; ${hint}`)
 }
 
 export async function uploadManifests(
@@ -195,12 +193,12 @@ export async function sendAndPrintSettings(
   if (options.json === true) return context.printJson({ ok: true, message, settings })
   context.print(plain(message))
   if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address)
-    context.remark(
-      `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. The file that \`muster kubeconfig\` prints already works before that.`,
+    context.printNote(
+      `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
     )
   if (!isRollout(current, wanted)) return
   const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
-  context.remark(`\`muster rollout status --watch\` shows the progress${back}.`)
+  context.printNote(`\`muster rollout status --watch\` shows the progress${back}.`)
 }
 
 export async function sendSettings(
@@ -225,9 +223,7 @@ export async function sendSettings(
   )
 }
 
-/**
- * Builds the reason for the cluster history from the changed keys and --why. The keys are omitted if it gets too long.
- */
+/** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
 function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
   const keys = new Set(
     changes.map(({ key, to }) =>

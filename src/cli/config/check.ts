@@ -49,11 +49,11 @@ async function checkOwnFile(): Promise<string[]> {
   const judged = document && (await judge(reviewMachineConfig(document), '/'))
   faults.push(...(judged?.faults ?? []))
   if (faults.length > 0) throw new ConfigError(faults)
-  return judged?.remarks.map(errorLine) ?? []
+  return judged?.warnings.map(errorLine) ?? []
 }
 
 function isAboutMachines(file: string): boolean {
-  // Read only regular files here, because the content of a pipe cannot be read a second time.
+  // Skip pipes and other special files. Reading a pipe here would leave it empty when the configuration is validated.
   const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
   return (
     document?.isCloudConfig === true &&

@@ -11,7 +11,8 @@ import { CliError } from '../framework/errors.ts'
 
 export interface VersionChange {
   /**
-   * The k3s or k0s version on the queried machine. Null if it is unknown, or if the new settings keep the same binary.
+   * The k3s or k0s version that runs on the machine that the CLI is connected to. Null if the version is unknown, or if
+   * the settings change does not replace the k3s or k0s binary.
    */
   readonly running: string | null
   /** Warnings for the confirmation prompt. */
@@ -29,7 +30,7 @@ export async function checkVersionChange(
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
   const { distribution, rollout } = await client.status()
   const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  // Until Kubernetes has run, the configured version may be a typo, so lowering it does not count as a downgrade.
+  // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
   const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
     (each) => each !== null,
@@ -42,6 +43,6 @@ export async function checkVersionChange(
       `an older minor version may be unable to read the current datastore: stay with ${newer}, or use a later release`,
     )
   const back = downgradeIn(current, wanted, running)
-  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.fault, back.hint)
-  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.fault}.`] }
+  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.message, back.hint)
+  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.message}.`] }
 }

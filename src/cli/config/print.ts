@@ -54,13 +54,13 @@ async function print(options: Options, context: Context): Promise<void> {
   const last = lastSource(inputs)
   if (last === undefined) return
   if (last === `/${USER_DATA_COPY}`)
-    return context.remark(
-      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save this as /etc/muster/zz-plan.yaml.`,
+    return context.printNote(
+      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save the output above as /etc/muster/zz-plan.yaml.`,
     )
   const file = join(dirname(last), 'zz-plan.yaml')
   const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
   const after = isNamed ? 'and list it after' : 'where it is read after'
-  context.remark(
+  context.printNote(
     `Save this as ${file}, ${after} this machine's other files, so that the local configuration matches the cluster.`,
   )
 }

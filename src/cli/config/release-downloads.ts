@@ -6,7 +6,7 @@
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { proxiesIn } from '../../config/local/host-settings.ts'
 import { fileNameOf } from '../../config/reading/checksums.ts'
-import { readConfig } from '../../config.ts'
+import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
@@ -17,10 +17,10 @@ import { CliError } from '../framework/errors.ts'
 
 interface ReleaseEdits {
   readonly edits: readonly SettingEdit[]
-  readonly remark: string | null
+  readonly note: string | null
 }
 
-const NOTHING: ReleaseEdits = { edits: [], remark: null }
+const NOTHING: ReleaseEdits = { edits: [], note: null }
 
 export async function downloadsOfRelease(
   { k3s, distribution }: ClusterSettings,
@@ -38,12 +38,12 @@ export async function downloadsOfRelease(
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,
-      remark: `Machines that do not have ${version} download it from a server, or otherwise from the official release.`,
+      note: `Machines that do not have ${version} download it from a server in the cluster, or otherwise from the official release.`,
     }
   }
   if (before === null || k3s.artefacts.length === 0) {
-    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
-    return { edits: [], remark }
+    const note = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
+    return { edits: [], note }
   }
   const next = new ReleaseFiles(before, version, distribution, context)
   const download: Record<string, object> = {}
@@ -56,7 +56,7 @@ export async function downloadsOfRelease(
         ? []
         : [{ kind: 'set' as const, key: 'distribution.images', value: JSON.stringify(images) }]),
     ],
-    remark: null,
+    note: null,
   }
 }
 
@@ -83,7 +83,10 @@ class ReleaseFiles {
     return { url: next, checksum: await this.#checksum(next, arch) }
   }
 
-  /** Updates the image archives whose URL contains the version. Returns null if there are none. */
+  /**
+   * Returns the list of container image archives, with URLs and checksums updated for the new Kubernetes version.
+   * Returns null if no archive's URL contains the old version.
+   */
   async images(before: KubernetesSettings['images']): Promise<object[] | null> {
     const ofRelease = before.filter(({ url }) => url !== null && this.#follow(url) !== url)
     if (ofRelease.length === 0) return null
@@ -113,7 +116,7 @@ class ReleaseFiles {
     const found = checksumIn(await fetched, fileNameOf(url))
     if ('sha256' in found) return found.sha256
     throw this.#refused(
-      `the list of checksums of ${this.#version} ${found.fault} for ${JSON.stringify(fileNameOf(url))}`,
+      `the list of checksums of ${this.#version} ${found.error} for ${JSON.stringify(fileNameOf(url))}`,
     )
   }
 
@@ -130,7 +133,7 @@ class ReleaseFiles {
     return new CliError(
       'MUSTER_E_NOT_REACHED',
       message,
-      `check the version; or pass the binary as a file: \`muster ${kind} upgrade ./${kind}\`; or set the download URL: distribution.download '{amd64: {url: …, checksum: …}}'`,
+      `check the version for typos. If it is correct, pass the binary as a file: \`muster ${kind} upgrade ./${kind}\`. You can also set the download URL: distribution.download '{amd64: {url: …, checksum: …}}'`,
     )
   }
 }
@@ -139,8 +142,7 @@ const WAIT_MS = 60_000
 
 export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
-    const { origin } = readConfig({ files: [], env, flags: {}, mayBeMember: true })
-    return { caFile: origin.caFile, env: origin.proxies.reveal() }
+    return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
     return { caFile: null, env: proxiesIn(env) }
   }

@@ -120,6 +120,6 @@ async function change(
   warningAdvice(wanted.advice, context)
   await changeSettings(settings, wanted.settings, options, context, {
     manifests: wanted.manifests,
-    ...(release.remark !== null && { remark: release.remark }),
+    ...(release.note !== null && { note: release.note }),
   })
 }

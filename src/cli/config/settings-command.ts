@@ -7,7 +7,10 @@ import { type Command, settingsChange } from '../../core/plan/commands.ts'
 import type { Context } from '../framework/context.ts'
 import type { ChangeOptions } from './change-settings.ts'
 
-/** The CLI converts the settings to the cluster's format level, because the daemon cannot alter a signed command. */
+/**
+ * Builds the command that changes the cluster settings. A cluster at the first format level needs the old settings
+ * layout. The daemon cannot convert the layout itself, because that would invalidate the command's signature.
+ */
 export async function settingsCommand(
   current: ClusterSettings,
   wanted: ClusterSettings,

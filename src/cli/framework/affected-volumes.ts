@@ -12,12 +12,9 @@ export function nullIfUnanswered(error: unknown): null {
   throw error
 }
 
-export async function volumeLines(
+/** Returns the cluster's volumes, or null if the daemon or Kubernetes does not answer. */
+export const readClusterVolumes = async (
   client: Pick<DaemonClient, 'volumes'>,
   status: StatusDocument,
-  describe: (volumes: readonly Volume[]) => string[],
-): Promise<string[]> {
-  if (!hasKubernetes(status)) return []
-  const volumes = await client.volumes().catch(nullIfUnanswered)
-  return volumes === null ? [VOLUMES_UNKNOWN] : describe(volumes)
-}
+): Promise<readonly Volume[] | null> =>
+  hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []

@@ -7,7 +7,7 @@ export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
   return first?.startsWith('--cluster=') ? fromSubcommandOn(argv.slice(1)) : argv
 }
 
-/** Released command names that remain as aliases, each with its current name. The first match wins. */
+/** Maps old command names, which still work as aliases, to their current names. The first matching entry is used. */
 const ALIASES: readonly (readonly [former: readonly string[], current: readonly string[]])[] = [
   [['act', 'run'], ['run']],
   [

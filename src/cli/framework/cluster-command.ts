@@ -100,7 +100,8 @@ export async function sendCommand(
       '`muster status` shows what the node is waiting for',
     )
   const meant = withIds(command, nodes)
-  // To limit replays, the signature covers the cluster generation (`era`) and expires after a few more plan changes.
+  // Sign the command together with the plan version (`planIndex`) and the cluster generation (`era`). This limits
+  // replay attacks: the signature expires after a few plan changes, or after a disaster recovery.
   return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
 }
 
@@ -116,7 +117,9 @@ export async function requireAccepted(
 ): Promise<void> {
   const missing = await missingLevel(command, context.connect(options))
   if (missing !== null)
-    context.remark(`This needs format level ${missing}, which you would be asked to raise.`)
+    context.printNote(
+      `This needs format level ${missing}. Without --dry-run, muster asks whether to raise the cluster’s format level.`,
+    )
   const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
   const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
   if (!answer.ok)
@@ -136,7 +139,7 @@ export async function checkRaise(
   context: Context,
 ): Promise<string[]> {
   const status = await context.connect(options).status()
-  // A daemon that reports no format level does not support raising it. @until 15
+  // A daemon that reports no format level is too old to raise the format level. @until 15
   if (status.cluster.era !== null && status.cluster.level === undefined)
     throw new CliError(
       'MUSTER_E_OLDER',
@@ -160,13 +163,13 @@ export async function levelLines(
 }
 
 /**
- * Raises the format level if the command requires it. Raising is irreversible, so --yes alone
- * does not count as consent.
+ * Raises the format level if the command requires a higher level. Call this only after the user has confirmed at a
+ * prompt, because raising the level cannot be undone.
  */
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
   const level = await missingLevel(command, context.connect(options))
   if (level !== null)
-    context.remark(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
+    context.printNote(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
 }
 
 /** The maximum number of machine names that a hint lists. */
@@ -181,7 +184,7 @@ async function requireKnownMachines(
     'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
   if (unknown.length === 0) return
-  // Also search the cluster history, because former members can be revoked but are no longer listed in the status.
+  // The status lists only current machines. Search the history too, because a user may want to revoke a former member.
   const past = await client.history()
   const word = unknown.find(
     (each) =>
@@ -206,8 +209,8 @@ export function machinesNamed(word: string, nodes: readonly StatusNode[]): Statu
 }
 
 /**
- * Replaces abbreviations, such as `…WiP1yS` or `pi` for `pi-x7kq`, with node IDs. The server cannot do this for a
- * signed command without invalidating the signature.
+ * Replaces abbreviated machine names and IDs in a command with full node IDs. This must happen before the command is
+ * signed, because any later change would invalidate the signature.
  */
 function withIds(command: Command, nodes: readonly StatusNode[]): Command {
   return withMachines(command, (word) => {
@@ -225,18 +228,24 @@ export function withMachines(command: Command, idFor: (word: string) => string):
     : command
 }
 
+/** Throws a usage error if the text of --why is blank or too long. */
+export function validateReason(why: string, maxLength = WHY_MAX): void {
+  if (why.trim() === '')
+    throw new UsageError('the reason given with --why is blank', 'specify a reason, or omit --why')
+  if (why.length > maxLength)
+    throw new UsageError(
+      `--why has ${why.length} characters, but the limit is ${maxLength}`,
+      'shorten the reason',
+    )
+}
+
 /** Validates --why and loads the operator key. Call this before prompting, so that errors appear first. */
 export function reasonAndKeyOf(
   options: CommandOptions,
   context: Context,
 ): { readonly why: string | null; readonly key: OperatorKey | null } {
   const why = options.why ?? null
-  if (why !== null && (why.trim() === '' || why.length > WHY_MAX)) {
-    throw new UsageError(
-      `--why has ${why.length} characters, which is not a valid length for a reason`,
-      `specify a reason of 1 to ${WHY_MAX} characters`,
-    )
-  }
+  if (why !== null) validateReason(why)
   return { why, key: context.keyFor(options) }
 }
 

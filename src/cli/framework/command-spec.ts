@@ -26,11 +26,11 @@ export interface CommandSpec {
   readonly flags: Readonly<Record<string, string>>
   /** Returns the confirmation prompt. It is null for commands that need no confirmation. */
   readonly question: ((...names: readonly string[]) => string) | null
-  /**
-   * Returns a warning that an interactive user must confirm. Scripts get the warning in the response, without a prompt.
-   */
+  /** Returns a warning for the user to confirm. The prompt is skipped with --yes or without a terminal. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
-  /** Set if the machine named by the first argument leaves the cluster, which affects its volumes. */
+  /**
+   * How the command's target machine leaves the cluster, if it does. The CLI uses this to warn about affected volumes.
+   */
   readonly departure?: Departure
   /** If set, the CLI retries the command while the cluster refuses it for a temporary reason. */
   readonly waits?: true
@@ -63,7 +63,8 @@ export async function departureEffects(
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
-  // An unreachable daemon or an unknown name is reported later, when the command is sent.
+  // This status is needed only for warnings, so continue without it if the daemon does not answer. The user sees the
+  // connection error later, when the command is sent.
   const status = await client.status().catch(nullIfUnanswered)
   const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
   const [machine, ...others] = machinesNamed(word, members)
@@ -99,7 +100,7 @@ export function addClusterCommand(
       isAsked || options.yes
         ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
         : []
-    if (!isAsked) for (const line of effects) context.remark(line)
+    if (!isAsked) for (const line of effects) context.printNote(line)
     const whole = question === null ? null : [question, ...effects].join('\n')
     await confirmSendPrint(
       spec.command(command.args, given),

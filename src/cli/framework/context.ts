@@ -21,7 +21,7 @@ export interface Context {
   /** Prints the JSON document for `--json` on stdout. */
   printJson(document: unknown): void
   /** Prints a sanitized note or warning on stderr. */
-  remark(text: string): void
+  printNote(text: string): void
   end(exitCode: number): void
   useRemoteCluster(elsewhere: RemoteCluster | null): void
   /** Returns a client for the selected remote cluster, or otherwise for the local daemon. */
@@ -65,7 +65,7 @@ export function contextOf(
     terminal: terminalOf(io.stdout, io.env),
     print: (text) => void io.stdout.write(`${text}\n`),
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),
-    remark: (text) => void io.stderr.write(`${plain(text)}\n`),
+    printNote: (text) => void io.stderr.write(`${plain(text)}\n`),
     useRemoteCluster: (elsewhere) => {
       chosen = elsewhere
     },

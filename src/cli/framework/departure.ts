@@ -7,10 +7,9 @@ import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { Departure } from '../../core/status/apps/volumes.ts'
 import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
-import { hasKubernetes } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { plain } from '../terminal/plain.ts'
-import { nullIfUnanswered, VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { nullIfUnanswered, readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import { CliError } from './errors.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
@@ -18,7 +17,7 @@ export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whethe
 const UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
 
-/** Asks the daemon for warnings to show before members leave the cluster. `leaving` has their IDs or names. */
+/** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
   const answer = await client.departureWarnings({ leaving: leaving.join(',') }).catch(nullIfUnanswered)
@@ -36,9 +35,10 @@ export async function previewDeparture(
   { id, name }: Pick<StatusNode, 'id' | 'name'>,
   allowUnchecked = false,
 ): Promise<string[]> {
-  const volumes = hasKubernetes(status) ? await client.volumes().catch(nullIfUnanswered) : []
+  const volumes = await readClusterVolumes(client, status)
   if (kind !== 'revoke') {
-    // Daemons up to 0.3.0 do not check whether the machine has a volume's last replica, so the CLI checks for them.
+    // A fallback for daemons up to 0.3.0, which lack this check: refuse to let a machine leave if it has the last
+    // replica of a volume.
     const checkHere = (): CommandAnswer | null => {
       const alive = status.nodes.flatMap((node) => (node.alive && node.role !== 'pending' ? node.name : []))
       const veto = volumes

@@ -1,4 +1,4 @@
-/** The interface between the CLI and the features. features/cli.ts lists the features. */
+/** Defines how a feature module, such as backups or volumes, extends the CLI. features/cli.ts lists these modules. */
 
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -8,7 +8,8 @@ import type { CommandLoaders } from './program.ts'
 
 export interface CliFeature {
   /**
-   * The feature's command loaders, by top-level command. If that command already exists, the loader adds subcommands.
+   * Functions that load the feature's CLI commands, keyed by top-level command name. A loader can also add subcommands
+   * to an existing command.
    */
   readonly commands: CommandLoaders
   /** Returns warnings to show before the user confirms new cluster settings. */

@@ -1,4 +1,4 @@
-/** Detects that a file or token belongs to another cluster than the one that a command addresses. */
+/** Detects a network token that does not belong to the cluster that the CLI is connected to. */
 
 import type { NodeConfig } from '../../config.ts'
 import { deriveKeys } from '../../core/base/token.ts'

@@ -15,6 +15,9 @@ export const HELP_GROUPS = {
 
 const HEADINGS: readonly string[] = Object.values(HELP_GROUPS)
 
-/** Sorts the groups by heading. By default, commander shows them in the order in which the commands were added. */
+/**
+ * Groups the commands in the help by heading, and orders the groups as in HEADINGS instead of commander's default
+ * order.
+ */
 export const groupItems: Help['groupItems'] = (_all, visible, headingOf) =>
   new Map([...Map.groupBy(visible, headingOf)].sort(([a], [b]) => HEADINGS.indexOf(a) - HEADINGS.indexOf(b)))

@@ -145,7 +145,9 @@ export async function programOf(
 
 const HELP_WIDTH = 100
 
-/** Returns the width for help text. A serial console reports 0 columns, and gets the default. */
+/**
+ * Returns the width for help text. The default width is used if the terminal reports 0 columns, as serial consoles do.
+ */
 const helpWidth = ({ columns }: Output): number => columns || HELP_WIDTH
 
 function helpFor(argv: readonly string[], program: Command): string {

@@ -20,7 +20,10 @@ export function reportError(error: unknown, help: string, isJson: boolean, conte
 /** Matches the commands in a hint that need `--cluster NAME` when the user addresses a remote cluster. */
 const REMOTE_SUBCOMMANDS =
   /`muster (?=(?:status|history|node|rollout|lock|act (?:list|break|output)|app|volume|level|snapshot|logs|events|upgrade|operator list|token)\b)/g
-/** Matches a hint that says on which machine to run a command. Such a hint must not get `--cluster`. */
+/**
+ * Matches error hints that tell the user to run a command on a particular machine, such as "on a server". The suggested
+ * command must then use that machine's own daemon, so the CLI does not insert `--cluster NAME` into the hint.
+ */
 const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b(?:server|machine)\b/
 
 const withClusterOption = (hint: string, cluster: string | null): string =>

@@ -5,7 +5,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 
-/** How long a temporarily refused command is retried. A new machine can download and start Kubernetes in this time. */
+/** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
 const WAIT_MINUTES = 5
 const RETRY_MS = 500
 
@@ -19,7 +19,8 @@ export async function sendWhenPossible(
   let answer = await sendCommand(command, options, context)
   let shown: string | null = null
   while (isTemporaryRefusal(answer) && !deadline.aborted) {
-    if (answer.message !== shown) context.remark(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    if (answer.message !== shown)
+      context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     shown = answer.message
     await sleep(RETRY_MS)
     answer = await sendCommand(pinned(command, nodes), options, context)
@@ -28,8 +29,11 @@ export async function sendWhenPossible(
 }
 
 /**
- * Replaces the machine names in a command with node IDs, because another machine can take over a name while the command
- * is retried. `promote` keeps the name of an existing server, because the user must mean its future replacement.
+ * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
+ * name.
+ *
+ * `promote NAME` keeps the name if NAME is already a server. A server needs no promotion, so the user must mean a new
+ * machine that is about to take over that name.
  */
 const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
   withMachines(command, (word) => {

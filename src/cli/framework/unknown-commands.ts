@@ -51,7 +51,8 @@ export function misplacedOption(
       `move the option: \`${line}\``,
     )
   }
-  // Without `--`, the -c in `muster run --all sh -c true` is parsed as an option of muster.
+  // Suggest `--` if the command's usage has that separator and the user omitted it. For example,
+  // `muster run --all sh -c true` fails because -c is parsed as an option of muster.
   const usage = command.usage()
   if (argv.includes('--') || !usage.includes(' -- ')) return null
   const message = error.message.replace(/^error: /, '')
@@ -64,7 +65,10 @@ function withoutOption(argv: readonly string[], program: Command): UsageError | 
   const command = program.commands.find((each) => each.name() === name)
   const file = argv.find((word) => /\.ya?ml$/.test(word))
   if (file === undefined || command === undefined || optionOf(command, '--config') === undefined) return null
-  return new UsageError(`${file} needs --config`, `write --config ${file}`)
+  return new UsageError(
+    `the configuration file ${file} needs --config in front of it`,
+    `write --config ${file}`,
+  )
 }
 
 const optionOf = (command: Command, word: string): Option | undefined =>
@@ -77,7 +81,7 @@ const SYNONYMS: ReadonlyMap<string, string> = new Map([
   ['nodes', 'node list'],
 ])
 
-/** Sets of synonymous subcommand names. They are used to suggest the name that a command actually has. */
+/** Groups of synonyms for "did you mean" hints, so that `muster node delete` suggests `remove`. */
 const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
   ['create', 'generate', 'new', 'make', 'save', 'add'],
   ['delete', 'rm', 'remove'],

@@ -28,7 +28,7 @@ export interface Admitted {
   /** The cloud-config for the disk image. */
   readonly text: string
   readonly keyFile: string
-  readonly remarks: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 /** Adds the user as an operator, with their existing key for this cluster or a newly generated key. */
@@ -42,7 +42,8 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     known === undefined
       ? join(dirname(resolve(person.contexts)), `${network}.pem`)
       : expandHome(known, person.behindSudo?.home)
-  // If contexts.yaml already names a key file, never generate a new key, because the cluster would not accept it.
+  // Generate an operator key only if the user has never had one for this cluster. If contexts.yaml names a key file
+  // that is missing, a new key would not help, because the existing machines authorize only the old key.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
@@ -52,7 +53,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
       `add \`remote: {}\` and \`operators: [${operator}]\` to that block manually`,
     )
   const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
-  const remarks = [
+  const warnings = [
     isNew
       ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
       : `The file names no operators, so the machines get your existing key: ${keyFile}.`,
@@ -62,15 +63,15 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     const shared = memberAddressText({ host: address, port: config.remote.port || DEFAULTS.remote.port })
     const site = { addresses: [shared], key: keyFile, network }
     await changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
-    remarks.push(
+    warnings.push(
       `${network} is now in ${person.contexts}. \`muster image serve\` adds the machines that it sees join.`,
     )
   } else if (known === undefined) {
-    remarks.push(
+    warnings.push(
       `\`muster image serve\` adds ${network} to ${person.contexts} when it has seen the machines' addresses.`,
     )
   }
-  return { text: admitted, keyFile, remarks }
+  return { text: admitted, keyFile, warnings }
 }
 
 function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey> {

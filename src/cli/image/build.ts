@@ -11,7 +11,7 @@ import { judge } from '../../config/machine/judges.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
-import { ownDebianArchitecture, PROCESSORS } from '../../tools/system/architectures.ts'
+import { CPU_ARCHITECTURES, ownDebianArchitecture } from '../../tools/system/architectures.ts'
 import {
   buildTools,
   missingBuildDependencies,
@@ -89,7 +89,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
-  needDiskTools(PROCESSORS[arch].node, buildTools(arch), missingBuildDependencies(arch))
+  needDiskTools(CPU_ARCHITECTURES[arch].node, buildTools(arch), missingBuildDependencies(arch))
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
@@ -98,11 +98,11 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
     run.warn(
-      'warning: encryption does not protect a single machine, which stores its own disk key, unless `disk_encryption.tang` specifies an unlock server',
+      'warning: encryption does not protect a single machine, because the key is stored on the same disk. To protect it, set `disk_encryption.tang` to a Tang server',
     )
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
-  for (const note of admitted?.remarks ?? []) run.warn(note)
+  for (const note of admitted?.warnings ?? []) run.warn(note)
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
@@ -126,7 +126,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       run.step('letting netplan and cloud-init check the cloud-config')
       const judged = await judge(disk.review, root)
       if (judged.faults.length > 0) throw new ConfigError(judged.faults)
-      for (const note of judged.remarks) run.warn(errorLine(note))
+      for (const note of judged.warnings) run.warn(errorLine(note))
       return await run.makeDisk(root, wanted)
     }),
   )

@@ -10,7 +10,7 @@ import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
-import { PROCESSORS } from '../../tools/system/architectures.ts'
+import { CPU_ARCHITECTURES } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
 import { giveTo, personOf } from '../sites/person.ts'
@@ -79,7 +79,7 @@ export class DiskRun {
 
   step(text: string): void {
     this.progress('')
-    this.#context.remark(text)
+    this.#context.printNote(text)
   }
 
   /** Updates the progress line below the current step. Does nothing if stderr is not a terminal. */
@@ -101,7 +101,7 @@ export class DiskRun {
     const made = await makeDisk(system, {
       output: this.output,
       replaces,
-      arch: arch === null ? null : PROCESSORS[arch].node,
+      arch: arch === null ? null : CPU_ARCHITECTURES[arch].node,
       cloudConfig: text,
       oemFiles: new Map([...oemFiles, ...(recovery === undefined ? [] : encryptionFiles(recovery))]),
       checkSystem: async (read) => {
@@ -113,7 +113,7 @@ export class DiskRun {
         program: programOf(config),
         blocks,
         others,
-        machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.remarks].map(errorLine),
+        machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(errorLine),
         files,
       },
       slotBytes: this.#slotBytes,
@@ -130,7 +130,7 @@ export class DiskRun {
 
   /** Runs the build, then prints the result and the next steps. */
   async toItsEnd(work: () => Promise<MadeDisk>): Promise<void> {
-    const { print, printJson, remark, end } = this.#context
+    const { print, printJson, printNote, end } = this.#context
     const { signal, output } = this
     const made = await work()
       .catch((error: unknown) => {
@@ -139,7 +139,7 @@ export class DiskRun {
       })
       .finally(() => this.progress(''))
     if (made === null) {
-      remark('interrupted: no disk image was written')
+      printNote('interrupted: no disk image was written')
       return end(EXIT.failed)
     }
     const { version, digest, bytes } = made
@@ -149,21 +149,21 @@ export class DiskRun {
     print(
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
-    remark('The disk image contains the token: anyone who has the file can join the cluster.')
+    printNote('The disk image contains the token: anyone who has the file can join the cluster.')
     if (this.#disk.isEncrypted)
-      remark(
+      printNote(
         'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
       )
     else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
-      remark(
-        'The image’s manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
+      printNote(
+        'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
     if (
       /passw|PRIVATE KEY/i.test(
         JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
       )
     )
-      remark('All passwords and keys that the cloud-config refers to are copied to every machine.')
+      printNote('All passwords and keys that the cloud-config refers to are copied to every machine.')
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],

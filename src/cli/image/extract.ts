@@ -47,7 +47,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
   const system = await openImageFile(disk)
   if (!system.isInDisk)
     throw new UsageError(
-      `${disk} is not a disk image`,
+      `${disk} is not a disk image with partitions, so there is nothing to extract`,
       '`muster upgrade` accepts this file directly, without extraction',
     )
   const { read } = options.withConfig ? await withConfig(system) : system
@@ -77,7 +77,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
     )
   context.print(
     plain(
-      `${file} contains the system. Publish it on a web server, and pass this URL to \`muster upgrade\`:`,
+      `${file} contains the OS image. Publish the file on a web server, and pass this URL to \`muster upgrade\`:`,
     ),
   )
   context.print(`  ${plain(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)

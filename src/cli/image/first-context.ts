@@ -26,14 +26,16 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly port: number
 }
 
-/** How many members a new entry in contexts.yaml lists. A few are enough, because any member reports all the others. */
+/**
+ * How many cluster members are saved in a new contexts.yaml entry. The CLI learns the other members when it connects.
+ */
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
   readonly #person: Person
   readonly #cluster: ClusterAccess
   readonly #heard = new Map<NodeId, ConnectedMember>()
-  /** The members that this command has saved as trusted in contexts.yaml. */
+  /** The cluster members that this run of `muster image serve` has saved as trusted machines in contexts.yaml. */
   readonly #trusted = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
   #failure: unknown = null
@@ -130,7 +132,8 @@ export class FirstContext {
   }
 
   /**
-   * Finds an operator key that the image authorizes, among the keys in contexts.yaml and the *.pem files next to it.
+   * Returns the path of a private key of the user that the disk image authorizes, or null. Searches the key files that
+   * contexts.yaml names, and the *.pem files in the directory of contexts.yaml.
    */
   #key(): string | null {
     const { contexts, behindSudo } = this.#person

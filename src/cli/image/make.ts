@@ -47,7 +47,8 @@ async function make(system: string, file: string, options: DiskOptions, context:
       'use `muster image build`',
     )
   const run = new DiskRun(disk, options, context)
-  // A `users` entry that muster rejects may still allow a login, because Kairos supports more, such as GitHub SSH keys.
+  // Assume that a login is possible if muster cannot parse `users`. The image may be Kairos, which accepts more forms
+  // of `users` entries, such as SSH keys from GitHub.
   const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))
   run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
   await run.toItsEnd(() => run.makeDisk(system, { text: disk.text, arch: run.arch, replaces: false }))

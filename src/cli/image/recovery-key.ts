@@ -20,7 +20,7 @@ const CLEAR_SCREEN = '\x1b[H\x1b[2J\x1b[3J'
 export async function recoveryKeyFor(
   { network, networkId }: Pick<NodeConfig['settings'], 'network' | 'networkId'>,
   file: string | undefined,
-  { io, remark }: Pick<Context, 'io' | 'remark'>,
+  { io, printNote }: Pick<Context, 'io' | 'printNote'>,
 ): Promise<string> {
   const person = await personOf(io)
   // Include the network ID in the file name, so that a new cluster does not reuse the recovery key of an earlier
@@ -28,7 +28,7 @@ export async function recoveryKeyFor(
   const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
   if (file === undefined && existsSync(kept)) {
     const publicHalf = readFileSync(kept, 'utf8')
-    remark(
+    printNote(
       `The image reuses the existing recovery key ${recoveryName(publicHalf)}. If you have lost that key, delete ${kept}.`,
     )
     return publicHalf
@@ -37,7 +37,7 @@ export async function recoveryKeyFor(
   makeFolderFor(person, dirname(kept))
   writeDurablySync(kept, publicHalf)
   giveTo(person, kept)
-  remark(
+  printNote(
     `Store the recovery key ${recoveryName(publicHalf)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
   )
   return publicHalf

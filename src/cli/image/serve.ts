@@ -67,12 +67,12 @@ async function serve(path: string, options: Options, context: Context): Promise<
   const questions = options.json ? null : QuestionLine.of(io)
   const above = (write: (text: string) => void) => (text: string) =>
     questions === null ? write(text) : questions.above(() => write(text))
-  const [print, remark] = [above(context.print), above(context.remark)]
+  const [print, printNote] = [above(context.print), above(context.printNote)]
   const signal = io.leaving()
   const person = await personOf(io)
   let access: FirstContext | null = null
   const advise = async (): Promise<void> => {
-    for (const line of (await access?.advice()) ?? []) remark(line)
+    for (const line of (await access?.advice()) ?? []) printNote(line)
   }
   const begun = new Set<string>()
   const show = options.json
@@ -80,19 +80,21 @@ async function serve(path: string, options: Options, context: Context): Promise<
         print(jsonText(plainly({ card, address, state, text, percent }), 0))
     : progressPrinter(print)
   await serveImage(resolve(path), {
-    card: options.interface ?? null,
+    nic: options.interface ?? null,
     isDhcp: options.dhcp === true,
     isUnsigned: options.unsigned === true,
     wipe: options.wipe,
     signal,
     readCluster: (cloudConfig) => {
-      const cluster = clusterIn(cloudConfig, remark)
+      const cluster = clusterIn(cloudConfig, printNote)
       access = cluster && new FirstContext(person, cluster)
       return cluster
     },
-    onStep: remark,
+    onStep: printNote,
     onReady: ({ name, address }) =>
-      remark(`serving on ${name} (${address}): switch the machines on, and let them boot from the network`),
+      printNote(
+        `serving on ${name} (${address}): switch the machines on, and let them boot from the network`,
+      ),
     onMachine: (machine) => {
       if (machine.state === 'writing') begun.add(machine.card)
       else begun.delete(machine.card)
@@ -103,24 +105,25 @@ async function serve(path: string, options: Options, context: Context): Promise<
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(lineOf(card, address, text), withdrawn, answer)),
     onMember: (member) => access?.hear(member),
-    onWhole: () => void advise().then(() => remark('Press Ctrl-C unless you have more machines to install.')),
+    onWhole: () =>
+      void advise().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
   })
     .catch((error: unknown) => {
       if (!signal.aborted) throw error
     })
     .finally(() => questions?.close())
-  remark('ended')
+  printNote('ended')
   if (begun.size > 0)
-    remark(
+    printNote(
       `these machines are not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`,
     )
   await advise()
 }
 
 /**
- * Reads the remote access settings from the image's cloud-config. Returns null if this muster version cannot parse it.
+ * Reads the remote access settings from the image's cloud-config. Returns null if the cloud-config cannot be parsed.
  */
-export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterAccess | null {
+export function clusterIn(cloudConfig: string, printNote: (text: string) => void): ClusterAccess | null {
   try {
     const { token, settings, remote } = readConfig({
       files: [cloudConfig],
@@ -139,8 +142,8 @@ export function clusterIn(cloudConfig: string, remark: (text: string) => void): 
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')
-    remark(
-      `this muster version cannot read the image’s configuration (${why}). It still installs the machines, but cannot show them joining the cluster, and --dhcp may lease the cluster’s shared address`,
+    printNote(
+      `this muster version cannot read the image’s configuration (${why}). The machines are still installed, but this command cannot show them joining the cluster. With --dhcp, a machine may be assigned the cluster’s shared address by mistake`,
     )
     return null
   }

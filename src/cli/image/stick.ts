@@ -50,7 +50,7 @@ async function make(
   { wipe, overwrite, json }: Options,
   context: Context,
 ): Promise<void> {
-  const { io, remark, end } = context
+  const { io, printNote, end } = context
   const output = resolve(stick)
   const signal = io.leaving()
   const bytes = await makeStick(resolve(path), {
@@ -58,13 +58,13 @@ async function make(
     overwrite: overwrite === true,
     wipe,
     signal,
-    onStep: remark,
+    onStep: printNote,
   }).catch((error: unknown) => {
     if (signal.aborted) return null
     throw error
   })
   if (bytes === null) {
-    remark('interrupted: nothing was written')
+    printNote('interrupted: nothing was written')
     return end(EXIT.failed)
   }
   if (json) return context.printJson({ file: output, bytes })
@@ -74,11 +74,11 @@ async function make(
     context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
-  remark(
+  printNote(
     'The USB stick contains the token: anyone who has the stick can join the cluster and read any Secrets in its manifests.',
   )
-  remark(
-    'When a machine’s console shows the cluster, run this command with the name and address from the console, and verify the node ID:',
+  printNote(
+    'When a machine’s console shows the cluster, run the following command with the name and address shown there. Check that it prints the same node ID as the console:',
   )
-  remark('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
+  printNote('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
 }

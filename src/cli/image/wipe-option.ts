@@ -7,8 +7,8 @@ export const WIPE_HELP =
 /** Matches a MAC address with colons. Leading zeros are optional, because macOS omits them. */
 const MAC = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
 /**
- * Matches the MAC notations of labels, switches, Linux and PXE: 525400123456, 52-54-00-12-34-56, 5254.0012.3456,
- * enx525400123456 and 01-52-54-00-12-34-56. A serial number can look the same.
+ * Matches MAC addresses written without colons: 525400123456, 52-54-00-12-34-56, 5254.0012.3456, enx525400123456 and
+ * 01-52-54-00-12-34-56. A disk serial number can also match this pattern.
  */
 const MAC_OTHER_NOTATIONS = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
 const SERIAL = /^[\w-]{4,64}$/

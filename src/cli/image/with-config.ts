@@ -1,5 +1,6 @@
 /**
- * Prepares the file for `muster upgrade --with-config`: the OS image, followed by its cloud-config without `muster:`.
+ * Builds the upload for `muster upgrade --with-config`: the OS image, followed by the OS settings from its
+ * cloud-config.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

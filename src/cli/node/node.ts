@@ -1,4 +1,4 @@
-/** Registers `muster node` and those of its subcommands that belong to no feature. */
+/** Registers `muster node` and its built-in subcommands. */
 
 import type { Command as CliCommand } from 'commander'
 import { addClusterCommand } from '../framework/command-spec.ts'
@@ -10,7 +10,7 @@ import { NODE_COMMANDS } from './node-commands.ts'
 export function addNode(program: CliCommand, context: Context): CliCommand {
   const node = program
     .command('node')
-    .usage('<name> [options]')
+    .usage('<command> [options]')
     .helpCommand(false)
     .helpGroup(HELP_GROUPS.cluster)
     .summary('manage the machines of the cluster and their roles')

@@ -7,6 +7,7 @@ import {
   COMMAND_HELP,
   type CommandOptions,
   confirmSendPrint,
+  validateReason,
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
@@ -42,7 +43,7 @@ const LIST_HELP = `
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
-/** The maximum length of --why. It leaves room to describe the key change within a history entry's 256 characters. */
+/** The maximum length of --why. A history entry is limited to 256 characters, and must also name the changed key. */
 const REASON_MAX = 200
 
 export function addKeySubcommands(operator: CliCommand, context: Context): void {
@@ -56,7 +57,7 @@ export function addKeySubcommands(operator: CliCommand, context: Context): void 
   withYesOption(withCommandOptions(operator.command('remove')))
     .argument('<key>', 'a public key from `muster operator list`')
     .summary('remove an authorized key')
-    .description('Removes a key on all members at once, and closes its connections.')
+    .description('Removes an authorized key from all members, and closes the connections that use the key.')
     .addHelpText('after', HELP)
     .action((key: string, options: CommandOptions) => remove(key, options, context))
   withSocket(withJson(operator.command('list')))
@@ -109,14 +110,14 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   refuseLockout(operators, after.operators, context)
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
   await change({ before, after }, question, 'removed', key, options, context)
-  context.remark(
+  context.printNote(
     'If a configuration file lists this key under `operators`, remove it there too. Otherwise `muster config apply` authorizes the key again.',
   )
 }
 
 /**
- * Prevents a remote user from removing the last operator key. Root on a server may remove it,
- * because root needs no key.
+ * Prevents a remote user from locking themselves out by removing the last operator key. Local commands are not
+ * restricted, because root on a server can manage the cluster without a key.
  */
 export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[], context: Context): void {
   if (context.cluster() === null || before.length === 0 || after.length > 0) return
@@ -165,11 +166,8 @@ async function change(
 
 function reasonIn({ why }: CommandOptions): string {
   if (why === undefined) return ''
-  if (why.trim() !== '' && why.length <= REASON_MAX) return `: ${why}`
-  throw new UsageError(
-    `--why has ${why.length} characters, which is not a valid length for a reason`,
-    `specify a reason of 1 to ${REASON_MAX} characters`,
-  )
+  validateReason(why, REASON_MAX)
+  return `: ${why}`
 }
 
 async function authorizedKeys(options: SocketOption, context: Context): Promise<AuthorizedKeys> {

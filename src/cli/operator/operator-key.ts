@@ -26,7 +26,10 @@ const FILE_BYTES_MAX = 4_096
 export interface OperatorKey {
   /** The public key, in the format of `muster.operators`. */
   readonly operator: NodeId
-  /** Signs a command for a cluster generation (`era`) and the current plan index. */
+  /**
+   * Signs a command. To limit replay attacks, the signature also covers the plan version (`index`) and the cluster
+   * generation (`era`), which changes with each disaster recovery.
+   */
   sign(era: Digest, command: Command, index: number): SignedCommand
   signEra(id: Digest): NonNullable<ClusterGeneration['operator']>
   /** Returns the TLS client credentials for the remote API. */

@@ -2,7 +2,7 @@
 import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { limitConcurrency } from '../../host/base/turns.ts'
+import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { UsageError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import type { WithConfig } from '../image/with-config.ts'
@@ -29,7 +29,7 @@ export async function configChanges(
     const foreign = foreignCluster(file, cluster)
     if (foreign !== null)
       throw new UsageError(
-        `${file.name} has the accounts and the network of ${foreign}, and this cluster is ${cluster.network}`,
+        `${file.name} contains the accounts and network settings of ${foreign}, but this cluster is ${cluster.network}`,
         'build an image from this cluster’s cloud-config, or omit --with-config',
       )
   }

@@ -63,7 +63,9 @@ async function output(
   if (options.json) context.printJson({ machines })
 }
 
-/** Matches errors that affect only one machine. The remaining machines are still queried. */
+/**
+ * Matches the error codes for a failure to fetch one machine's output. Such a failure does not abort the whole command.
+ */
 const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|PEER_CALLS|NOT_SERVER)$/
 
 async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {

@@ -1,4 +1,4 @@
-/** Uploads a file in pieces. If the receiving member has older images, only the changed blocks are sent. */
+/** Uploads an OS image in chunks. Blocks that the receiving machine can copy from its older images are not sent. */
 import { promisify } from 'node:util'
 import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -46,7 +46,7 @@ export class PieceSender {
   }
 }
 
-/** Returns null if the daemon is too old to compare blocks, and rethrows other errors. @until 15 */
+/** Returns null if the error means that the daemon is too old for delta uploads. Rethrows other errors. @until 15 */
 function ifOlder(error: unknown): null {
   if (isUnknownRoute(error)) return null
   throw error

@@ -16,8 +16,8 @@ back.
 
 After an operating system upgrade, all machines boot the previous image. muster refuses if the images contain Kubernetes
 and all servers already run a newer minor version, because the old version may be unable to read the datastore. With
---restore-snapshot the datastore is rolled back too, and ALL KUBERNETES CHANGES SINCE THE SNAPSHOT ARE LOST. Pods keep
-running, but the API is down for several minutes.
+--restore-snapshot the datastore is rolled back too, and ALL KUBERNETES CHANGES SINCE THE SNAPSHOT ARE LOST. All pods
+restart, and the API is down for several minutes.
 `
 
 const steeringCommand = (

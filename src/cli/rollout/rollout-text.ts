@@ -41,7 +41,10 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   ].join('\n')
 }
 
-/** Lists the machines that skipped rollout health checks, and explains how to accept a change that fails a check. */
+/**
+ * Returns the notes on health checks for `muster rollout status`. They list the machines on which checks were skipped.
+ * If a failed check has stopped the rollout, they also tell the user how to proceed anyway.
+ */
 function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): string[] {
   const groups = Map.groupBy(nodes, ({ serving }) => serving?.skipped)
   const notes = [...groups].flatMap(([skipped, machines]) =>
@@ -69,7 +72,8 @@ const HELD_UP: ReadonlySet<string> = new Set([
 
 function whatText({ kind, number, target, command, isBack }: StatusRollout): string {
   if (command !== undefined) return `on every machine, ${command}`
-  // An unversioned target is already named `image DIGEST`, so strip that prefix to avoid printing "image image".
+  // An OS image without a version is named `image DIGEST`. Strip that prefix to avoid printing "the image image
+  // DIGEST".
   const what = kind === 'os' && !isBack ? `the image ${target?.replace(/^image /, '')}` : target
   return `rollout ${number} to ${target === null ? 'settings' : what}`
 }

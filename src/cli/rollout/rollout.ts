@@ -161,7 +161,7 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
-    // Do not wait for the disruption lock after a halt, because the machine that failed keeps holding it.
+    // A halted rollout waits for an operator and makes no progress on its own, so stop watching immediately.
     case 'halted':
     case 'done':
     case undefined:
@@ -184,6 +184,6 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the rollout is ${rollout.state}`,
-    `fix the cause and run \`muster rollout resume${flag}\`, or run \`muster ${end}\``,
+    `to continue, fix the cause and run \`muster rollout resume${flag}\`. Otherwise, run \`muster ${end}\``,
   )
 }

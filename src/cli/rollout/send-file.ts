@@ -28,7 +28,7 @@ export async function sendFile(
   context: Context,
   measured?: Awaited<ReturnType<typeof measure>>,
 ): Promise<string> {
-  context.remark(
+  context.printNote(
     file.isInDisk
       ? `reading the system in ${file.name}; its token ${'config' in file ? 'stays' : 'and its cloud-config stay'} here`
       : `reading ${file.name}`,
@@ -36,15 +36,15 @@ export async function sendFile(
   const { sha256, size } = measured ?? (await measure(file))
   const wanted = { sha256, size, form: file.form, isSigned }
   let bytes = arrived(await client.upload(wanted), file)
-  if (bytes === wanted.size) context.remark('skipping the upload: the cluster has this file already')
-  else if (bytes > 0) context.remark(`${inMebibytes(bytes)} were already uploaded; sending the rest`)
+  if (bytes === wanted.size) context.printNote('skipping the upload: the cluster has this file already')
+  else if (bytes > 0) context.printNote(`${inMebibytes(bytes)} were already uploaded; sending the rest`)
   using progress = progressOf(wanted.size, context)
   const sender = new PieceSender(client, wanted)
   while (bytes < wanted.size) {
     progress.show(bytes, sender.changedBytes)
     let offset = bytes
     for await (const piece of piecesOf(file.read(), UPLOAD_PIECE_BYTES, bytes)) {
-      bytes = arrived(await withRetries(() => sender.send(piece, offset), progress.remark, context), file)
+      bytes = arrived(await withRetries(() => sender.send(piece, offset), progress.printNote, context), file)
       progress.show(bytes, sender.changedBytes)
       offset += piece.length
       if (bytes !== offset) break
@@ -64,18 +64,22 @@ function arrived(answer: UploadAnswer, file: ImageFile): number {
   if (answer.ok) return answer.bytes
   const isToSign = isInDisk && answer.hint.includes('minisign')
   const before = isToSign
-    ? `get the system by \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
+    ? `extract the OS image with \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
   throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
 }
 
-async function withRetries<T>(ask: () => Promise<T>, remark: Context['remark'], { io }: Context): Promise<T> {
+async function withRetries<T>(
+  ask: () => Promise<T>,
+  printNote: Context['printNote'],
+  { io }: Context,
+): Promise<T> {
   for (let over: AbortSignal | null = null; ; await sleep(RETRY_MS)) {
     try {
       return await ask()
     } catch (error) {
       if (!isDaemonAway(error)) throw error
-      if (over === null) remark(`${errorText(error)}; trying again`)
+      if (over === null) printNote(`${errorText(error)}; trying again`)
       over ??= io.timeout(RETRY_FOR_MS)
       if (over.aborted)
         throw new CliError(
@@ -88,7 +92,7 @@ async function withRetries<T>(ask: () => Promise<T>, remark: Context['remark'], 
 }
 
 /** Reports upload progress: as one updating line on a terminal, and otherwise as a line for every 10 %. */
-function progressOf(size: number, { io: { stderr }, remark }: Context) {
+function progressOf(size: number, { io: { stderr }, printNote }: Context) {
   let tenths = -1
   let isLineOpen = false
   const endLine = (): void => {
@@ -105,11 +109,11 @@ function progressOf(size: number, { io: { stderr }, remark }: Context) {
       tenths = Math.floor((10 * bytes) / size)
       isLineOpen = stderr.isTTY === true
       if (isLineOpen) stderr.write(`\r${line}\x1b[K`)
-      else if (tenths !== before) remark(line)
+      else if (tenths !== before) printNote(line)
     },
-    remark(text: string): void {
+    printNote(text: string): void {
       endLine()
-      remark(text)
+      printNote(text)
     },
     [Symbol.dispose]: endLine,
   }

@@ -28,7 +28,7 @@ export async function settingsToRollBack(
   throw new CliError(
     'MUSTER_E_REFUSED',
     'cannot roll back: this machine does not know the former settings',
-    'run the command on another server; or change single settings with `muster config set KEY VALUE`',
+    'run the command on another server. Alternatively, restore each setting with `muster config set KEY VALUE`',
   )
 }
 

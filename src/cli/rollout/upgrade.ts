@@ -182,7 +182,7 @@ async function withConfigs(planned: PlannedUpgrade, options: Options, context: C
     files.map(({ file }) => file),
     context.connect(options),
   )
-  for (const line of configChangesLines(config)) context.remark(line)
+  for (const line of configChangesLines(config)) context.printNote(line)
   return { planned: { ...planned, files }, config }
 }
 
@@ -194,10 +194,13 @@ interface FileToSend {
 
 export interface PlannedUpgrade {
   readonly order: readonly UpgradeStep[]
-  /** The release to install. Its image list is empty if the daemon still has to create the images. */
+  /** The OS release to install. `images` is empty if the OS image must first be uploaded, or prepared by the daemon. */
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
-  /** The source that the daemon converts to an image, or null for URLs and uploaded files. */
+  /**
+   * An OS image reference that the daemon must resolve, such as `docker://NAME:TAG`. Null if the user gave download
+   * URLs or local files instead.
+   */
   readonly source: string | null
   readonly signature: string | null
   /** The local files to upload. If there are any, `source` is null. */
@@ -273,7 +276,7 @@ const PLACEHOLDER_IMAGE: OsRelease = {
   images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],
 }
 
-/** Has the leader validate the upgrade. Returns its message about any delays, or throws if it rejects the upgrade. */
+/** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
 export async function dryRun(
   { order, target, policy }: PlannedUpgrade,
   options: UpgradeOptions,
@@ -286,7 +289,10 @@ export async function dryRun(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
 }
 
-/** Whether the daemon must convert or resolve this source before the rollout can start. */
+/**
+ * Whether an OS image argument, such as `docker://NAME:TAG`, must be resolved by the daemon before a rollout can use
+ * it.
+ */
 const needsDaemon = (word: string): boolean =>
   /^(?:docker|oci|ocifile|ocidir|dir|ref|bundle):/.test(word) ||
   (word.startsWith('file:') && !word.includes('@sha256:'))
@@ -300,12 +306,13 @@ export async function resolveTarget(
   const made: OsRelease[] = []
   for (const { file, ...wanted } of files) {
     const sent = await sendFile(file, wanted.signature !== null, client, context)
-    context.remark(
+    context.printNote(
       file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
     )
     const answer = await client.image({ ...wanted, source: sent })
     if (!answer.ok) {
-      // The member knows the file only by its checksum, so put the user's file name into the message.
+      // The daemon stores the upload under its checksum. In the error message, replace that path with the user's file
+      // name.
       const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
       throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
     }
@@ -315,7 +322,7 @@ export async function resolveTarget(
     return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
   if (source === null) return target
   if (!source.startsWith('ref:'))
-    context.remark(`resolving ${source} and building the image, which can take several minutes`)
+    context.printNote(`resolving ${source} and building the image, which can take several minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
   const answer = await client.image(wanted)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
@@ -340,7 +347,7 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'specify the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]URL@sha256:DIGEST for a remote file, with an http, https or file URL and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own update tool',
+    'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. For the operating system’s own update tool, use ref:WORDS',
   )
 }
 

@@ -1,4 +1,6 @@
-/** Renders the status above the console's login prompt. It must not contain secrets, because anyone can read it. */
+/**
+ * Renders the status text above the console's login prompt. The text is visible without a login, so it has no secrets.
+ */
 import { mapTexts, redactOwnSentence } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { bySeverity, waitingText } from '../../host/api/status-text.ts'
@@ -15,7 +17,7 @@ export interface ScreenFacts {
   readonly muster:
     | { readonly kind: 'running'; readonly status: StatusDocument }
     | { readonly kind: 'starting' }
-    | { readonly kind: 'away' | 'silent'; readonly why: Explanation }
+    | { readonly kind: 'away' | 'unresponsive'; readonly why: Explanation }
   /** The first error from applying the cloud-config, if any. */
   readonly cloudConfig: Explanation | null
 }

@@ -1,4 +1,6 @@
-/** Keeps the status on the machine's console up to date. agetty displays it, so the login prompt keeps working. */
+/**
+ * Keeps the status on the machine's console up to date, by rewriting the file that agetty shows above the login prompt.
+ */
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -53,7 +55,7 @@ async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<Scr
   } catch (error) {
     if (error instanceof NoDaemonError) return serviceState()
     const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
-    return { kind: 'silent', why: { message, hint } }
+    return { kind: 'unresponsive', why: { message, hint } }
   }
 }
 

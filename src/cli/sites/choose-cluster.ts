@@ -11,8 +11,9 @@ import { nearest } from '../framework/nearest.ts'
 import { contextsPath } from './contexts-path.ts'
 
 /**
- * The commands that work only on the local machine. If the user's default cluster is remote, commands marked `always`
- * still run locally. Commands marked `never` fail, because the user may have meant a remote machine.
+ * The commands that work only on the local machine. The value says whether the command runs while the user has selected
+ * a remote cluster as the default. `always` runs it locally anyway. `never` refuses it, because the user may expect it
+ * to act on a remote machine.
  */
 const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
   up: 'always',
@@ -65,8 +66,8 @@ export async function chooseCluster(
   }
   const site = all.get(name)
   if (site === undefined) {
-    // If contexts.yaml has an entry with an invalid name, report that error, because the user may
-    // have meant that entry.
+    // The requested cluster was not found. If an entry in contexts.yaml was skipped because of its invalid name, report
+    // that error instead of "no such cluster", because the user may have meant that entry.
     const [misnamed] = [...faulty].filter(([each]) => !CONTEXT_NAME.test(each))
     throw (
       faulty.get(name) ??
@@ -79,13 +80,14 @@ export async function chooseCluster(
       )
     )
   }
-  // The CLI connects only to members listed in the context, and `muster image build` creates contexts that list none.
+  // The CLI connects only to the trusted members in the cluster's contexts.yaml entry. That list is still empty in an
+  // entry that `muster image build` has just created.
   if (Object.keys(site.members).length === 0) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot connect to the cluster ${name}, because its context does not list any machines yet`,
-      `\`muster image serve\` adds the machines that it installs; to add running machines: \`${add.join(' ')}\``,
+      `\`muster image serve\` adds new machines to the context automatically. If the machines are already running, run \`${add.join(' ')}\``,
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')

@@ -103,7 +103,7 @@ async function add(
   if (isAsked && context.io.stdin.isTTY !== true)
     throw new UsageError(
       'this command requires confirmation, but there is no terminal to prompt on',
-      `compare the displayed node ID with the machine’s own, and add --member ${id}; or add --yes to skip the check`,
+      `check that the machine’s console shows the same node ID, then add --member ${id}. To skip this check, add --yes`,
     )
   if (isAsked)
     await confirm(

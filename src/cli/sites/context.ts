@@ -47,9 +47,9 @@ export function addContext(program: Command, context: Context): Command {
   return group
 }
 
-function list({ json }: JsonOption, { io, terminal, print, printJson, remark }: Context): void {
+function list({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
   const { current, all, faulty } = readContexts(contextsPath(io))
-  for (const { message } of faulty.values()) remark(plain(message))
+  for (const { message } of faulty.values()) printNote(plain(message))
   const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) printJson({ apiVersion: 'muster/v1', contexts: shown })
   else if (shown.length === 0)

@@ -1,6 +1,6 @@
 /**
- * Reads and updates contexts.yaml, the user's list of clusters, and preserves comments in it. The file has no secrets,
- * but only its owner may write it because it lists the trusted machines.
+ * Reads and updates contexts.yaml, the user's list of clusters, and preserves its comments. The file defines which
+ * machines the CLI trusts, so it must be writable only by its owner.
  */
 import {
   closeSync,
@@ -60,8 +60,9 @@ const siteSchema = z.strictObject({
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
-   * The virtual IP address that the cluster's servers share. In contexts.yaml it is an item of `addresses` marked with
-   * a YAML comment, because earlier releases would reject a new key.
+   * The virtual IP address that the cluster's servers share. contexts.yaml stores it in the `addresses` list, marked
+   * with a YAML comment. A separate key is not possible, because earlier muster releases reject files with unknown
+   * keys.
    */
   readonly shared: string | null
 }
@@ -71,7 +72,10 @@ const fileSchema = z.strictObject({
   contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
 
-/** The expected format of each key, for error messages. `entry` describes a context, and `file` the whole file. */
+/**
+ * The expected format of each key in contexts.yaml, for error messages. `entry` and `file` are not real keys: they
+ * describe one cluster's entry and the file as a whole.
+ */
 const FORMS: Readonly<Record<string, string>> = {
   current: 'the name of a cluster',
   contexts:
@@ -131,8 +135,8 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
 }
 
 /**
- * Returns the index of the cluster's virtual IP in an address list, or -1. Returns -1 for a list with only one address,
- * so that callers never remove the last address.
+ * Returns the index of the cluster's virtual IP in an address list, or -1 if there is none. A list with only one
+ * address also yields -1, because callers remove the item at this index and the list must not become empty.
  */
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
@@ -190,7 +194,7 @@ function parsed(path: string): ParsedFile {
   return { document, current: file.data.current, sites, faulty }
 }
 
-/** How many YAML nesting levels are checked for duplicate keys. The deepest keys, those of a member, are included. */
+/** How many YAML nesting levels are checked for duplicate keys. This covers every level of a valid contexts.yaml. */
 const DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 
@@ -234,7 +238,10 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
   )
 }
 
-/** Records the YAML aliases before an edit. The returned function inlines each alias whose anchor the edit removed. */
+/**
+ * Call this before editing a YAML document, and call the returned function afterwards. If the edit removed an anchor
+ * (`&name`), that function replaces each dangling alias (`*name`) with its former value.
+ */
 function trackAliases(document: Document): () => void {
   const meant = new Map<Alias, unknown>()
   visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })

@@ -39,7 +39,10 @@ export function giveTo({ behindSudo }: Person, path: string): void {
   if (behindSudo !== null) lchownSync(path, behindSudo.uid, behindSudo.gid)
 }
 
-/** Creates a directory and its missing parents for the user. A root-owned ~/.config would break their desktop. */
+/**
+ * Creates a directory and its missing parents, owned by the user who ran sudo. A root-owned ~/.config would break that
+ * user's other programs.
+ */
 export function makeFolderFor(person: Person, path: string): void {
   if (existsSync(path)) return
   makeFolderFor(person, dirname(path))

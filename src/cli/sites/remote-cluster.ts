@@ -22,7 +22,9 @@ const SEEN_MS = 60_000
 
 export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
 
-/** Connects to a context. Updates are saved to the contexts file at `path`, unless `path` is null. */
+/**
+ * Creates a client for a cluster in contexts.yaml. Changes to its members are saved to the file at `path`, if given.
+ */
 export function remoteClusterOf(
   name: string,
   site: ClusterContext,
@@ -54,12 +56,16 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    // Ignore a failure to save contexts.yaml here. Only `muster context` reports that the file is not writable.
+    // Save the cluster's latest members and addresses to contexts.yaml. Ignore errors, so that a read-only file does
+    // not make the user's command fail.
     await changeContexts(path, ({ all }) =>
       all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
     ).catch(() => undefined)
   }
-  /** Fetches the status. A member that sees no leader may be isolated, so the next address is tried too. */
+  /**
+   * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
+   * the cluster's next known address is queried too.
+   */
   const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
     const all = addresses()
@@ -72,9 +78,7 @@ export function remoteClusterOf(
     await learn(withStatus(known, status, new Date()))
     return status
   }
-  /**
-   * Sends a command. If the command changes the cluster's virtual IP, the new address is saved to the context at once.
-   */
+  /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
     if (answer.ok && command.verb === 'config' && command.settings.address !== undefined)
@@ -92,7 +96,10 @@ export const learntPart = ({ shared, members, reached, seen }: ClusterContext): 
   seen,
 })
 
-/** Updates a contexts.yaml entry from a status response. Its members are kept if the responder is not in a cluster. */
+/**
+ * Updates a contexts.yaml entry from a status response. If the responding machine is not in a cluster, only the
+ * last-seen time is updated.
+ */
 export function withStatus(
   site: ClusterContext,
   { nodes, cluster }: StatusDocument,
@@ -107,8 +114,8 @@ export function withStatus(
 }
 
 /**
- * Updates the virtual IP in a contexts.yaml entry. `address` is null if the cluster has none or
- * is too old to report it.
+ * Updates the virtual IP in a contexts.yaml entry. `address` is null if the cluster has no virtual IP, or runs a muster
+ * release that does not report the virtual IP.
  */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
   const isIt = (known: string): boolean => parseMemberAddress(known).host === address

@@ -83,7 +83,9 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
   const { all, faulty } = readContexts(path)
   const learnt = new Map<string, ClusterContext>()
   const queue = [...all]
-  /** Caches keys by file name. Most users have one key for all clusters, and creating its certificate is slow. */
+  /**
+   * Caches operator keys by file name, because clusters often share a key and generating its TLS certificate is slow.
+   */
   const keys = new Map<string, OperatorKey>()
   const unknown = { network: null, members: {}, seen: null }
   const seen = [...faulty].map(([name, { message }]) => unreachable(name, unknown, message))
@@ -92,9 +94,9 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
       const [name, site] = next
       const signal = AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
       try {
-        // The client below gets no path to contexts.yaml, because that file is written only once, after all queries.
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
+        // The null path stops this client from writing contexts.yaml. The file is saved once, after all queries.
         const remote = remoteClusterOf(name, site, null, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
         learnt.set(name, remote.learnt())

@@ -71,7 +71,7 @@ export function clusterWords(status: StatusDocument, terminal: Terminal): string
   return `${network}: ${state}, ${alive} of ${machines(members.length)}${waiting}${leader}`
 }
 
-/** Whether this node knows a plan. Without a plan there are no roles, mesh addresses or leader. */
+/** Whether the status describes a formed cluster, meaning that at least one machine has been assigned a role. */
 export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
 
 const machines = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
@@ -250,9 +250,10 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
   const { kind, version, healthy, members } = distribution
   if (kind === 'none') return 'none, mesh only'
   if (!healthy && members.length === 0) {
-    // A ready member proves that the datastore exists, even if this daemon has just started and cannot reach it yet.
+    // If any machine is ready, the Kubernetes datastore must exist, even though the queried daemon cannot reach it.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
-    // While a reachable member has not reported its startup stage, do not claim that the datastore does not exist.
+    // A reachable machine whose startup stage is unknown might be running the datastore. In that case the status must
+    // not claim that the datastore is "not formed yet".
     const isStageUnknown = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
     if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`

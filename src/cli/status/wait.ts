@@ -22,7 +22,7 @@ export const STAGES: readonly NodeStage[] = [
 ]
 const READY = STAGES.indexOf('ready')
 
-/** Frequent polling is cheap: a status request takes the daemon less than a millisecond. */
+/** The status polling interval. It can be short, because the daemon answers in less than a millisecond. */
 const POLL_MS = 250
 
 export async function waitForStage(

@@ -25,12 +25,14 @@ const STOPPED_MS = 100
 /** Signals that terminate the process without an `exit` event, and so need their own cleanup handler. */
 const ENDING = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 
-/** Takes over the terminal. A dumb terminal cannot move its cursor, so each frame is printed below the last. */
+/**
+ * Switches the terminal to full-screen mode. With TERM=dumb, each frame is instead printed below the previous frame.
+ */
 export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolean): FullScreen {
   const { stdin, stdout } = process
   let isOpen = false
   let isClosed = false
-  // This also works in an `exit` handler, because writes to a terminal are synchronous.
+  // `show` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
   const show = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }
@@ -56,10 +58,11 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   }
   const suspend = (): void => {
     restore()
-    // Signal the whole process group as a terminal would, because sudo or npm may be the parent process.
+    // Suspend the whole process group, as Ctrl-Z normally does. Otherwise a parent process such as sudo or npm could
+    // keep running, and the user would not get the shell prompt back.
     process.kill(0, 'SIGTSTP')
-    // Resume after a delay in case SIGTSTP is ignored, which happens without job control, as in `ssh
-    // -t HOST muster top`.
+    // Return to full-screen mode even if the process was never suspended. SIGTSTP has no effect without job control, as
+    // in `ssh -t HOST muster top`.
     setTimeout(resume, STOPPED_MS)
   }
   const resume = (): void => {
@@ -83,7 +86,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   stdin.resume()
   return {
     draw(lines) {
-      // A frame that arrives after closing must not overwrite the shell's screen.
+      // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
       if (isOpen) stdout.write(isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
     },
     close() {

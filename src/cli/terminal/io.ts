@@ -70,7 +70,8 @@ export function processIo(): Io {
       return AbortSignal.any([closed.signal, asked.signal])
     },
     onSignal(listener) {
-      // Keep the listener after the first signal. Without a listener, execa would terminate the process.
+      // Listen with `on` instead of `once`. The execa library terminates this process on a signal that has no other
+      // listener, so a second signal would be fatal.
       const names = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
       for (const name of names) process.on(name, listener)
       return () => {

@@ -71,7 +71,9 @@ async function tokenOf(text: string | undefined, options: Options, context: Cont
     )
   }
   if (text !== undefined && text !== '-') {
-    context.remark('warning: others can see arguments (ps): pass the token on standard input or with --file')
+    context.printNote(
+      'warning: others can see arguments (ps): pass the token on standard input or with --file',
+    )
     return tokenOfArgument(text, context)
   }
   const file = text ?? options.file

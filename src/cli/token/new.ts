@@ -46,13 +46,13 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   if (json) context.printJson({ token: text, expect: machines, network })
   else context.print(text)
   if (machines === 2)
-    context.remark(
+    context.printNote(
       'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
     )
-  context.remark(
+  context.printNote(
     'This is a secret: anyone who has the token can join the cluster. Put it into the configuration of every machine.',
   )
-  context.remark(
-    'Once the cluster is formed, give new machines pinned tokens (`muster token pin`), which can only join that cluster.',
+  context.printNote(
+    'Once the cluster is formed, give new machines a token from `muster token pin`. That token can join the cluster, but cannot form a second one.',
   )
 }

@@ -61,14 +61,14 @@ async function pin(options: Options, context: Context): Promise<void> {
   if (options.json)
     context.printJson({ token: text, expect: pinned.expect, network: pinned.network, pin: pinned.pin })
   else context.print(text)
-  context.remark(
+  context.printNote(
     `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
   )
 }
 
 /**
- * Returns the current network token. After a token rotation, the daemon has the new token but the
- * configuration does not.
+ * Returns the current network token. The daemon is asked first, because the configuration file still contains the old
+ * token after a token rotation.
  */
 async function currentToken(options: Options, context: Context): Promise<Token> {
   if (options.genesis === undefined) {
@@ -92,7 +92,8 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  // Ignore the cluster ID that the token is pinned to, because the caller reports a mismatch of that ID itself.
+  // Check that the token belongs to the daemon's network. Ignore the cluster ID that the token may be pinned to
+  // (`pin`), because the caller checks that ID and reports a more specific error.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
     throw new CliError(

@@ -45,6 +45,6 @@ function tokenOf(text: string, place: ConfigLocation, context: Context): Token {
   return read.token
 }
 
-function warn(warnings: readonly HostProblem[], { remark }: Context): void {
-  for (const { severity, message, hint } of warnings) remark(`${severity}: ${message} (${hint})`)
+function warn(warnings: readonly HostProblem[], { printNote }: Context): void {
+  for (const { severity, message, hint } of warnings) printNote(`${severity}: ${message} (${hint})`)
 }

@@ -60,7 +60,7 @@ async function rotate(options: Options, context: Context): Promise<void> {
   const token = await tokenAfter(generation, client)
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))
-  context.remark(
+  context.printNote(
     'This is a secret. Add the new token to the configuration of every machine, including machines that join later.',
   )
   context.print(token)
@@ -79,7 +79,7 @@ async function tokenAfter(generation: number, client: DaemonClient): Promise<str
       throw new CliError(
         'MUSTER_E_REFUSED',
         'the tokens were rotated, but this node does not know the new token yet',
-        'to print the new token, run `muster token pin` in a moment, or on a server',
+        'to print the new token, wait a moment and run `muster token pin`, preferably on a server',
       )
     await sleep(PAUSE_MS)
   }

@@ -45,9 +45,9 @@ export function scrollRange(seen: TopData, state: TopState, room: ScreenSize): S
   return { listed: listedOf(seen, state, room.terminal), page, beyond }
 }
 
-function footer({ silence }: TopData, state: TopState, terminal: Terminal): string {
+function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): string {
   if (state.isTyping) return `/${state.filter}_  ${terminal.faint('Enter applies the filter, Esc clears it')}`
-  if (silence !== null) return terminal.bad(silence)
+  if (daemonError !== null) return terminal.bad(daemonError)
   const keys = {
     cluster: 'q quit  ↑↓ choose  Enter details  l log  p problems  h history  / filter  ? help',
     machine: 'q quit  ↑↓ scroll  l log  Esc back',

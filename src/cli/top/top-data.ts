@@ -14,7 +14,7 @@ export interface TrafficRate {
 export interface TopData extends StatusExtras {
   readonly status: StatusDocument
   /** The connection error while the daemon is unreachable and the data is stale, and otherwise null. */
-  readonly silence: string | null
+  readonly daemonError: string | null
   readonly history: readonly HistoryEntry[]
   readonly traffic: TrafficCounters
   readonly rates: ReadonlyMap<string, TrafficRate>

@@ -71,7 +71,7 @@ class Top {
       status: plainly(status),
       health: null,
       isElsewhere: cluster() !== null,
-      silence: null,
+      daemonError: null,
       history: [],
       traffic: [],
       rates: new Map(),
@@ -122,7 +122,7 @@ class Top {
       const status = await statusOrAway(this.#client, leaving)
       if (status === null) return
       if (status instanceof Error) {
-        this.#seen = { ...this.#seen, silence: plain(`${status.message}; ${status.hint}`) }
+        this.#seen = { ...this.#seen, daemonError: plain(`${status.message}; ${status.hint}`) }
       } else {
         const [counted, history, health]: [Counted, readonly HistoryEntry[], TopData['health']] =
           await Promise.all([
@@ -136,13 +136,13 @@ class Top {
           status: plainly(status),
           health: plainly(health),
           history,
-          silence: null,
+          daemonError: null,
         }
         last = counted
       }
       // A dumb terminal prints each frame below the last, so redraw only after a change.
-      const { status: latest, silence, log } = this.#seen
-      const news = this.#isDumb ? JSON.stringify([withoutAges(latest), silence, log.at(-1)]) : null
+      const { status: latest, daemonError, log } = this.#seen
+      const news = this.#isDumb ? JSON.stringify([withoutAges(latest), daemonError, log.at(-1)]) : null
       if (news !== drawnFor) this.#show()
       drawnFor = news ?? ''
       await sleep(POLL_MS, undefined, { signal: leaving }).catch(() => undefined)

@@ -91,7 +91,8 @@ function read(text: string, before: ClusterSettings): Reading {
   const errors: ConfigIssue[] = []
   const localManifests: LocalManifest[] = []
   const advice: HostProblem[] = []
-  // Relative paths start at the current directory.
+  // The text has no file of its own. Give it a made-up path in the current directory, so that relative paths in the
+  // settings are resolved from that directory.
   const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
   const document = ConfigDocument.parse(source, ['muster'], errors)
   if (document === null) return { cluster: null, manifests: [], errors, advice }

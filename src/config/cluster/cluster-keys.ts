@@ -6,7 +6,7 @@ import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/set
 
 type Show = (given: K3sArguments) => K3sArguments
 
-/** @param show transforms the Kubernetes arguments and environment, for example to redact secrets */
+/** Converts cluster settings to configuration keys. `show` can redact secrets in Kubernetes arguments and variables. */
 export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Record<string, unknown>> => ({
   ...membershipKeys(cluster),
   vpn: vpnKeys(cluster),
@@ -50,8 +50,8 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     rules,
     ...others
   } = k3s
-  // The `satisfies` check fails to compile if a new k3s setting is not printed. `external` is omitted on purpose,
-  // because an external datastore is configured on each server.
+  // Make the compilation fail if someone adds a k3s setting that this function does not handle: `unprinted` must be
+  // empty. `external` is left out on purpose, because an external datastore is configured on each server.
   const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {

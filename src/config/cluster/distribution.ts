@@ -21,7 +21,10 @@ import { argumentError, variableError } from './argument-checks.ts'
 
 export const DISTRIBUTION_DEFAULTS = {
   kind: 'k3s',
-  /** VXLAN works on any network, whereas host-gw needs the mesh or a shared layer 2 network. */
+  /**
+   * The default flannel backend. VXLAN works on any network, whereas host-gw needs the mesh or a shared layer 2
+   * network.
+   */
   flannel: 'vxlan',
   kubevip: {
     mode: 'manifest',

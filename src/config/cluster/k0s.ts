@@ -22,9 +22,9 @@ const K3S_ONLY_KEYS: Readonly<Record<string, string>> = {
   'agent.replace_env': 'set PATH in env instead',
   flannel: 'k0s comes with kube-router',
   registry: 'k0s has no built-in registry mirror',
-  external_db: 'its servers run the datastore themselves',
-  external_db_file: 'its servers run the datastore themselves',
-  kubevip: 'k0s has keepalived for that, set in its own configuration',
+  external_db: 'k0s servers run the datastore themselves',
+  external_db_file: 'k0s servers run the datastore themselves',
+  kubevip: 'k0s provides virtual IPs with keepalived, which is set up in the k0s configuration',
 }
 
 export function readK0s(

@@ -28,13 +28,14 @@ export interface KubernetesInputs {
   readonly kairos: KairosReading
   readonly errors: ConfigIssue[]
   /**
-   * Errors that block only the forming of a new cluster, because existing members use the cluster's stored settings.
+   * Errors that prevent this machine from forming a new cluster. An existing member still starts despite them, because
+   * it uses the settings stored in the cluster.
    */
   readonly bootstrapErrors: ConfigIssue[]
   readonly warnings: HostProblem[]
   /**
-   * Warnings for the user who checks or applies the file. The daemon does not report these warnings, because they would
-   * stay in its status permanently.
+   * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
+   * them, so that they do not appear in `muster status` permanently.
    */
   readonly advice: HostProblem[]
   /** Collects the manifests that are inline in the configuration or in local files. */
@@ -151,8 +152,8 @@ export function checkedKubernetes(
   if (artefacts.length > 0 && version === null && !muster.mayBeSet('distribution.version')) {
     errors.push({
       ...muster.place('distribution.download'),
-      message: `says where to get ${kind}, but muster.distribution.version does not say which release it is`,
-      hint: 'set the version of the downloaded release, which rollouts need',
+      message: `specifies a download of ${kind}, but muster.distribution.version is not set`,
+      hint: 'set muster.distribution.version to the version of the downloaded binary',
     })
   }
   if (errors.length > before) return null
@@ -181,12 +182,12 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
     ? null
     : {
         message: `must be a release of ${kind} such as ${EXAMPLES[kind]}, not ${shown(version)}`,
-        hint: 'the names of k3s releases contain +k3s, those of k0s +k0s',
+        hint: 'k3s versions contain +k3s, and k0s versions contain +k0s',
       }
 
 /**
- * Returns an error if the k3s or k0s version is too old for muster. The error blocks only the forming of a cluster,
- * because an existing member's configuration file may name a version that the cluster no longer runs.
+ * Returns an error if the k3s or k0s version is too old for muster. Existing members still start despite this error,
+ * because the cluster may have been upgraded since their configuration file was written.
  */
 function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
@@ -212,7 +213,9 @@ export const roleArguments = (
   replaceEnv: given.replace_env ?? fromKairos.replaceEnv ?? false,
 })
 
-/** @param releaseName the binary's name in the release's checksum files */
+/**
+ * Reads the download URL and checksum for each architecture. `releaseName` returns the binary's name in checksum files.
+ */
 export function readArtefacts(
   { muster, errors }: Pick<KubernetesInputs, 'muster' | 'errors'>,
   releaseName: (arch: Arch) => string,
@@ -241,7 +244,8 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
     const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), errors)
-    // Replace the characters that other members reject in file names, such as the + in the names of k0s archives.
+    // Cluster members accept only letters, digits, `.`, `_` and `-` in an archive's file name. Replace all other
+    // characters, such as the `+` in the names of k0s archives.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
     return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
   })
@@ -261,7 +265,7 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
 
 /** Reports a download that has no checksum. A checksum is required, because the file runs as root on every machine. */
 function missingChecksum(place: ConfigLocation, errors: ConfigIssue[]): [] {
-  const hint = 'add checksum: the hash, or the checksum file that comes with the release'
+  const hint = 'set `checksum` to the SHA-256 hash, or to the path of the release’s checksum file'
   errors.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
   return []
 }
@@ -271,7 +275,8 @@ function readKubevip(
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
-  // A Kairos `kubevip:` block alone does not deploy kube-vip, because muster manages that virtual IP itself.
+  // Deploy kube-vip only if `muster.distribution.kubevip` is set. If there is only a Kairos `kubevip:` block, muster
+  // assigns the virtual IP from that block itself, without kube-vip.
   if (given === undefined) return null
   const fromKairos = kairos.draft.k3s.kubevip
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)

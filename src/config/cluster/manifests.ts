@@ -46,14 +46,15 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       const sha256 = readChecksum(checksum, called, at, errors)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
-    // A missing manifest file blocks only the forming of a cluster, because members use the cluster's stored copy.
+    // A missing manifest file is fatal only when forming a new cluster. Existing members use the copy stored in the
+    // cluster.
     const own =
       content === undefined
         ? fromFile(file ?? '', place, inputs)
         : { bytes: Buffer.from(content), source: `the content of ${kept}` }
     if (own === null) return []
     const reading = readManifest(own.bytes, own.source)
-    if (reading.kind === 'fault') {
+    if (reading.kind === 'error') {
       bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }
@@ -68,10 +69,12 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     const sha256 = sha256Hex(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
-    // Accept the checksum of the raw file (`sha256sum`) and of its decoded text (`muster config print --plan`).
+    // The configured checksum may match either the raw file, as `sha256sum` prints it, or the text after conversion to
+    // UTF-8 with Unix line endings, as `muster config print --plan` prints it.
     if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
       const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
-      const hint = 'if the manifest is correct, correct the checksum or leave it out: only a url needs one'
+      const hint =
+        'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
       bootstrapErrors.push({ ...at, message, hint })
       return []
     }
@@ -88,7 +91,10 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
   return all.length === 0 ? {} : { manifests: all }
 }
 
-/** Sanitises a manifest's name, because k3s names a Kubernetes object after the file name up to its first dot. */
+/**
+ * Reduces a manifest's name to lower-case letters, digits and dashes. k3s uses the file name up to the first dot as the
+ * name of a Kubernetes object, so the name must be valid in Kubernetes and have no dots.
+ */
 export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')

@@ -20,7 +20,9 @@ const NETWORK_DEFAULT = 'kairos'
 export interface TokenText {
   readonly text: string
   readonly place: ConfigLocation
-  /** Whether the token comes from the Kairos `p2p:` block, in which case `p2p.network_id` must match it. */
+  /**
+   * Whether the token comes from the Kairos `p2p:` block. If so, `p2p.network_id` must match the token's network name.
+   */
   readonly isKairos: boolean
 }
 
@@ -34,7 +36,7 @@ export interface ConfiguredToken {
   readonly former: readonly Token[]
 }
 
-/** The secret of the example tokens is the SHA-256 hash of this text. */
+/** The example tokens in the documentation use the SHA-256 hash of this text as their secret. */
 const EXAMPLE_SEED = 'muster: an example, not a secret'
 const isExample = (token: Token): boolean =>
   Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_SEED).digest())
@@ -156,7 +158,8 @@ export function readToken(
       kairos?.place('p2p.network_id'),
     )
   }
-  // Mix the original network name into the secret, so that two names with the same DNS label form separate networks.
+  // Different Kairos network IDs, such as `Shop_1` and `shop-1`, can normalise to the same network name. Include the
+  // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const more = networkId === null || network === networkId ? [] : [networkId]
   const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
   const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]

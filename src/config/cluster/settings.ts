@@ -51,7 +51,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
       code: 'config.servers',
       severity: 'warning',
       message: `${servers} servers are configured, but only ${expect} machines are expected initially: there will be fewer servers`,
-      hint: 'the servers are chosen from the initial machines: reduce the number of servers, or set it to auto',
+      hint: 'reduce `servers` to at most the number of initial machines, or set it to auto',
     })
   }
   checkFounders(inputs, expect)
@@ -131,7 +131,7 @@ function withoutOldVariables(
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
       message: `sets ${name}, which is reserved for muster`,
-      hint: 'remove this variable: muster.failover_after configures failover, and etcd’s heartbeat adapts to the latency automatically',
+      hint: 'remove this variable. If you set it to tune failover, use muster.failover_after instead',
     })
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
   return written
@@ -272,7 +272,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `lists only ${new Set(founders).size}, but ${quorum} machines are needed to form a cluster of ${expect}`,
+    message: `lists only ${new Set(founders).size} of the machines, but ${quorum} machines are needed to form a cluster of ${expect}`,
     hint: 'list more of the initial machines, or remove this key',
   })
 }

@@ -42,7 +42,9 @@ interface Cluster {
   readonly k3s: KubernetesSettings | null
 }
 
-/** Reads the virtual IP from `address` or the Kairos key `kubevip.eip`. muster manages it without kube-vip. */
+/**
+ * Reads the cluster's virtual IP from `address`, or from the Kairos key `kubevip.eip`. Neither key deploys kube-vip.
+ */
 export function readSharedAddress(
   { muster, kairos, errors, bootstrapErrors, advice }: KubernetesInputs,
   cluster: Cluster,
@@ -51,7 +53,9 @@ export function readSharedAddress(
   const { eip, enabled } = kairos.draft.k3s.kubevip
   const fromKairos = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
   const address = values.address ?? fromKairos
-  if (address === null) return {}
+  // Do not use a virtual IP in a recovery drill (a test restore on other machines). The drill has a copy of the
+  // production cluster's configuration, so both clusters would claim the same IP address.
+  if (address === null || values.backups?.drill) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr))

@@ -45,7 +45,8 @@ export function readDiskConfig(
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   const named = filesIn(document?.block('muster', errors), ['muster'])
-  // Referenced files are checked later, after the operating system has been unpacked.
+  // Parses the configuration without requiring the files that it refers to. Those files may be inside the OS image, so
+  // they are checked later, when the image has been unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())
@@ -124,7 +125,7 @@ export function filesIn(
   at: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
 ): readonly NamedFile[] {
-  // Users choose the names of variables and labels, so those names are never file references.
+  // Skip `env` and `labels`. Their keys are user-defined, so a key that ends in `_file` is not a file reference there.
   if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {

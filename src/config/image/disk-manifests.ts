@@ -5,8 +5,10 @@ import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
 
 /**
  * Returns a manifest's path relative to /oem. The extension is not .yaml, because Kairos and muster would read a .yaml
- * file as configuration. The cloud-config must refer to the manifest by absolute path, because Kairos hands the
- * cloud-config to muster from another directory.
+ * file in /oem as configuration.
+ *
+ * Prefix the result with /oem/ when writing it into a cloud-config. Kairos copies the cloud-config to another
+ * directory, where a relative path would not resolve.
  */
 const inOem = (name: string): string => `manifests/${name}.manifest`
 

@@ -10,7 +10,10 @@ export interface NamedFile {
   readonly file: string
 }
 
-/** Matches paths that would escape /oem, be read as configuration, or collide with the machine's own files. */
+/**
+ * Matches the relative paths under which a user's file must not be stored in /oem: paths that could lead outside /oem,
+ * YAML files (which would be read as configuration), and names that muster or GRUB already use.
+ */
 const FORBIDDEN_PATH =
   /^\.|\.ya?ml$|^(encrypted|grubenv|factory-reset|boot-deadline|carried\.json|muster-(cluster|rejoin))(\/|$)/
 

@@ -1,6 +1,6 @@
 /**
- * Reads the build options of `muster image build` from a cloud-config. The options are in the file instead of in flags,
- * so that a later build cannot forget any of them.
+ * Reads the options for `muster image build` from a cloud-config. They are stored in the file instead of passed as
+ * flags, so that every rebuild uses the same options.
  */
 import { statSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
@@ -54,7 +54,7 @@ const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
   mirror: ['the http or https URL of a Debian mirror', `mirror: ${DEBIAN}`],
 }
 
-/** @throws ConfigError */
+/** Reads the image build options from a cloud-config. Throws a ConfigError if they are invalid. */
 export function readSystemRecipe(path: string): SystemRecipe {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
@@ -93,7 +93,7 @@ const MOUNT_POINTS = ['usr/local', 'oem', 'tmp', 'run']
 function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {
   const place = document.place(['image', 'files'])
   if (!isFolder(folder)) {
-    const hint = 'name a folder beside this file: its usr/bin/x becomes /usr/bin/x'
+    const hint = 'specify a folder next to this file; its contents are copied into the image’s root directory'
     return [{ ...place, message: `${folder} is not a folder`, hint }]
   }
   if (!relative(folder, cloudConfig).startsWith('../')) {

@@ -33,7 +33,7 @@ export const argumentsEntry = (key: string, becomes: string, role: Role): Kairos
   key,
   becomes,
   isIdle: ({ k3s }) => role(k3s) === null,
-  fault: (value) => {
+  validate: (value) => {
     if (!Array.isArray(value) || !value.every(isScalar))
       return `must be a list of arguments, not ${shown(value)}`
     const words = allWords(value)
@@ -62,8 +62,8 @@ interface MusterFlag {
 }
 
 /**
- * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because the
- * example configuration in the Kairos documentation contains them.
+ * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because they
+ * are usually placeholders copied from the example in the Kairos documentation.
  */
 function splitReservedFlags(words: readonly string[]): {
   readonly kept: string[]
@@ -114,7 +114,7 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
   key,
   becomes,
   isIdle: ({ k3s }) => role(k3s) === null,
-  fault: (value) => {
+  validate: (value) => {
     if (!isRecord(value) || !Object.values(value).every((each) => each === null || isScalar(each)))
       return `must be a map of strings, not ${shown(value)}`
     const texts = textsOf(value)

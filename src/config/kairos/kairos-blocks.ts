@@ -37,7 +37,10 @@ export interface KairosReading {
   meant(key: string): ConfigLocation | null
 }
 
-/** @param named whether `muster:` sets the given key, which then overrides the Kairos equivalent */
+/**
+ * Translates the Kairos blocks to muster settings. A Kairos key is skipped if the equivalent key under `muster:` is
+ * set, which the `named` callback reports.
+ */
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   named: (musterKey: string) => boolean,
@@ -79,9 +82,9 @@ export function readKairosBlocks(
         warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       continue
     }
-    // Kairos is written in Go, and treats an empty string as unset.
+    // Treat an empty string as unset, as Kairos does.
     const isSet = found !== undefined && found.value !== ''
-    const message = isSet ? entry.fault(found.value) : null
+    const message = isSet ? entry.validate(found.value) : null
     if (message !== null)
       errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
     const value = isSet && message === null ? found.value : undefined

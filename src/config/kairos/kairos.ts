@@ -48,7 +48,7 @@ export interface KairosDraft {
   servers: ServerTarget | null
   vpnMode: VpnMode | null
   dht: boolean | null
-  /** The file enables Kairos' DHT, which connects machines of several sites. */
+  /** Whether the file explicitly enables the DHT that Kairos uses to discover machines over the internet. */
   wantsInternet: boolean
   names: boolean | null
   serverPreference: 'prefer' | null
@@ -92,7 +92,7 @@ export interface KairosEntry {
   readonly becomes: string | null
   /** Whether Kairos would ignore this key, given the settings read so far. */
   isIdle?(draft: KairosDraft): boolean
-  fault(value: unknown): string | null
+  validate(value: unknown): string | null
   /** Translates the Kairos key's value to muster settings in `draft`. `value` is undefined if the key is not set. */
   take(value: unknown, draft: KairosDraft, warn: Warn): void
 }
@@ -107,7 +107,7 @@ function entry<T>(
   return {
     key,
     becomes,
-    fault: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
+    validate: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
     take: (value, draft, warn) =>
       take(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
   }
@@ -202,7 +202,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'master, worker or none',
     z.enum(['master', 'worker', 'none', '']),
     (value, draft, warn) => {
-      // To Kairos, none means that the machine has no fixed role.
+      // In Kairos, the role `none` means that the machine has no fixed role.
       if (value === undefined || value === '' || value === 'none') return
       if (value === 'worker') {
         draft.isAgent = true
@@ -281,7 +281,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   {
     key: 'p2p.auto.ha.external_db',
     becomes: 'distribution.external_db',
-    fault: (value) => (typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore'),
+    validate: (value) =>
+      typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore',
     take: (value, draft) => {
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },
@@ -300,8 +301,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // `muster.distribution.kind` overrides the Kairos `enabled` keys, except for `k3s-agent.enabled`, which is still
-    // needed to activate the agent's arguments.
+    // Keys such as `k3s.enabled` select the distribution, so `muster.distribution.kind` overrides them.
+    // `k3s-agent.enabled` is never overridden, because it has a second purpose: it turns on `k3s-agent.args`.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

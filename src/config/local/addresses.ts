@@ -24,7 +24,7 @@ export function rendezvousError(text: string): string | null {
   } catch {
     return `is not a multiaddr with a peer ID: ${shown(text)}`
   }
-  // Accept only TCP, because one connection per hour to a rendezvous server does not justify a second transport.
+  // Accept only TCP addresses, because muster connects to rendezvous servers only over TCP.
   return /^(dnsaddr|(ip4|ip6|dns|dns4|dns6),tcp),p2p$/.test(names.join())
     ? null
     : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`

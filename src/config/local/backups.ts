@@ -1,6 +1,6 @@
 /**
- * Reads `muster.backups:`. The backup schedule is a per-machine setting instead of a cluster-wide setting, so that it
- * also works in clusters that run several muster releases.
+ * Reads `muster.backups:`. Each machine takes these settings from its own configuration instead of the plan, so that
+ * they also work while other members run older muster releases.
  */
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
@@ -13,7 +13,7 @@ import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
+import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
 
 export interface BackupConfig {
   /** The backup schedule, or null if none is configured. */
@@ -21,12 +21,14 @@ export interface BackupConfig {
   /** True if `every` is unset, so the cluster's default schedule applies (features/backups/default-schedule.ts). */
   readonly usesDefault: boolean
   readonly keep: number
+  /** True in a recovery drill, which must not disturb the live cluster whose backups it restores. */
+  readonly isDrill: boolean
   readonly folder: string | null
   readonly s3: { readonly address: string; readonly region: string; readonly credentialsFile: string } | null
 }
 
 const BACKUP_DEFAULTS = {
-  /** Keeps a week of daily backups, plus one while the newest backup is being written. */
+  /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
   keep: 8,
   /** Most S3 providers other than AWS accept this region. */
   region: 'us-east-1',
@@ -48,6 +50,7 @@ export const backupKeys = () => ({
   }),
   keep: whole(1, 100),
   folder: absolutePath,
+  drill: trueOrFalse,
   s3: checked('a URL', addressError),
   s3_region: text('the name of a region'),
   s3_credentials_file: text('the name of a file'),
@@ -78,7 +81,16 @@ interface Inputs {
 }
 
 export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig {
-  const { every: given, at, keep, folder, s3, s3_region, s3_credentials_file } = muster.values.backups ?? {}
+  const {
+    every: given,
+    at,
+    keep,
+    drill,
+    folder,
+    s3,
+    s3_region,
+    s3_credentials_file,
+  } = muster.values.backups ?? {}
   const every = given ?? 0
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...muster.place(`backups.${key}`), message, hint })
@@ -101,6 +113,12 @@ export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig 
       'has no effect without s3',
       'also set s3 to the URL of the bucket',
     )
+  if (drill && muster.values.distribution?.kubevip !== undefined)
+    addError(
+      'drill',
+      'cannot keep kube-vip from taking the live cluster’s address',
+      'remove distribution.kubevip for the drill',
+    )
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
   if (credentialsFile !== undefined) warnings.push(...keysWarnings(credentialsFile))
@@ -108,6 +126,7 @@ export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig 
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
     usesDefault: given === undefined,
     keep: keep ?? BACKUP_DEFAULTS.keep,
+    isDrill: drill ?? false,
     folder: folder ?? null,
     s3:
       s3 === undefined || credentialsFile === undefined

@@ -11,7 +11,10 @@ export interface Login {
 const entrySchema = z.object({ auth: z.string(), username: z.string(), password: z.string() }).partial()
 const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
 
-/** Returns undefined if the text is not a Docker config, and null if it lacks the login (as with a keychain). */
+/**
+ * Reads a registry password from Docker's config.json. Returns undefined if the text is not in that format. Returns
+ * null if the file has no password for this login, for example because Docker uses a credential helper.
+ */
 export function dockerPassword(text: string, { registry, username }: Login): string | null | undefined {
   const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths
   if (auths === undefined) return undefined

@@ -31,8 +31,9 @@ export const eventKeys = () => ({
 })
 
 function webhookError(value: string): string | null {
+  if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
   const url = URL.canParse(value) ? new URL(value) : null
-  if (url === null || !['http:', 'https:'].includes(url.protocol) || value.length > URL_MAX)
+  if (url === null || !['http:', 'https:'].includes(url.protocol))
     return 'must be a URL that begins with https:// or http://'
   return url.username === '' && url.password === ''
     ? null
@@ -65,7 +66,7 @@ export function readEvents(inputs: Inputs): EventSettings | null {
     errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
-      hint: 'the receiver uses the key to verify events; `openssl rand -hex 32` generates a key. For push or chat notifications, set format to ntfy or slack instead',
+      hint: 'JSON webhooks are signed: generate a key with `openssl rand -hex 32`, and set key_file to its path. No key is needed if you set format to ntfy or slack',
     })
     return null
   }

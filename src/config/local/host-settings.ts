@@ -69,6 +69,12 @@ export interface OriginSettings {
   readonly k3s: Secret<ReleaseSource>
 }
 
+/** Returns the CA file and the proxy variables in the form that the download functions accept. */
+export const originOptionsOf = ({ origin }: HostSettings) => ({
+  caFile: origin.caFile,
+  env: origin.proxies.reveal(),
+})
+
 /** The machine-local k3s settings, which are never shared with the cluster. */
 export interface LocalK3s {
   /** The path of the binary. If null, muster uses the binary in PATH or the cluster's release. */
@@ -170,7 +176,8 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
       listen: remote?.listen ?? DEFAULTS.remote.listen,
     },
-    // An etcd archive needs no URL, because muster can also look up the file by its checksum.
+    // The etcd release archives. An entry may have a checksum but no URL, because muster can look archives up by
+    // checksum.
     etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
     k3s: {
       bin: distribution?.bin ?? null,
@@ -196,7 +203,9 @@ export function proxiesIn(env: HostInputs['env']): Record<string, string> {
   return Object.fromEntries(names.flatMap((name) => ((value) => (value ? [[name, value]] : []))(env[name])))
 }
 
-/** Treats an empty environment variable as unset, because service managers pass empty variables. */
+/**
+ * Treats an empty environment variable as unset, because service scripts often export unconfigured options as `NAME=`.
+ */
 export function nonEmpty(variable: string | undefined): string | undefined {
   return variable === '' ? undefined : variable
 }

@@ -6,7 +6,7 @@ import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 type Variables = Readonly<Record<string, string | undefined>>
 
 export function readReleaseSource(env: Variables, errors: ConfigIssue[]): ReleaseSource {
-  // Empty variables count as unset, because service managers pass empty variables.
+  // Treat empty variables as unset, because service scripts often export unconfigured options as `NAME=`.
   const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
   return {
     address: mirror ? readMirror(mirror, errors) : OFFICIAL_K3S.address,
@@ -36,7 +36,7 @@ function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'
     ...NOWHERE,
     key: 'MUSTER_K3S_TESTED',
     message: 'must be a release of k3s, followed by its checksums if they are known',
-    hint: `write "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"; distribution.version chooses the release of one cluster`,
+    hint: `use the format "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"`,
   })
   return OFFICIAL_K3S.tested
 }

@@ -35,7 +35,7 @@ const OS_DEFAULTS = {
   slots: 'auto',
   /** Health checks query local services, so a check that takes longer than this is assumed to hang. */
   healthTimeoutMs: 30_000,
-  /** Allows for twice the default grace period of Kubernetes, plus time for replacement pods to start. */
+  /** The default drain timeout. It leaves time for evicted pods to terminate and for their replacements to start. */
   drainTimeoutMs: 5 * 60_000,
 } as const
 
@@ -205,12 +205,13 @@ function readPassword(
   const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
   const ofDocker = dockerPassword(source.text, login)
-  // A Docker config without this registry's password causes only a warning, so that existing members still start.
+  // The file is a Docker config.json without a password for this registry. Only warn, because a configuration error
+  // would stop the daemon from starting on existing cluster members.
   if (ofDocker === null) {
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',
-      message: `${file} is Docker’s config.json, and has no password of ${login.username} for ${login.registry}`,
+      message: `${file} is Docker’s config.json, but contains no password for the user ${login.username} at ${login.registry}`,
       hint: 'save only the password in a separate file, and set password_file to that file’s path',
     })
     return null

@@ -15,7 +15,10 @@ import { type MachineConfig, type MachinePart, readMachineFile } from './machine
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
 
-/** A copy of the login and network settings. The boot script syncs it with the recovery partition. */
+/**
+ * The path of a copy of the login and network settings, which is used if the cloud-config becomes invalid. The boot
+ * script also saves this copy on the recovery partition.
+ */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
   'users',
@@ -36,14 +39,14 @@ export const appliesCloudConfig = (root: string): boolean => existsSync(join(roo
 
 export interface Machine {
   readonly root: string
-  readonly cards: readonly NetworkInterface[]
+  readonly interfaces: readonly NetworkInterface[]
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
   isKnown(): boolean
-  /** Use the network settings of the previous boot, because netplan rejected the current settings. */
+  /** If true, the network settings of the previous boot are used, because netplan rejected the current settings. */
   readonly takesLastNetwork?: boolean | undefined
 }
 
-/** Applies all valid keys of the cloud-config, and returns the errors in the other keys. */
+/** Applies the valid keys of the cloud-config, and returns the errors for the invalid keys. */
 export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
   const errors: ConfigIssue[] = []
@@ -58,7 +61,8 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
-  // The recovery system skips `write_files` and commands, because those settings may be what broke the machine.
+  // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
+  // are skipped, because they may be the reason why the normal system failed to boot.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (isRecovery) return errors
   rename(machine, config)
@@ -67,9 +71,9 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
 }
 
 /**
- * Reads `disk_encryption` from the cloud-config in /oem, ignoring the settings of an OS upgrade that may still be
- * rolled back. If the disk switched to the upgrade's unlock servers, the previous OS image might be unable to unlock
- * it.
+ * Reads `disk_encryption` from the cloud-config in /oem, and ignores any new value from an OS upgrade that is still in
+ * progress. Otherwise the upgrade could switch the disk to new Tang unlock servers, and the disk might not unlock if
+ * the upgrade is rolled back.
  */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
@@ -119,8 +123,8 @@ function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIss
 const loginPart = (all: object): MachineConfig =>
   Object.fromEntries(Object.entries(all).filter(([key]) => LOGIN_KEYS.includes(key)))
 
-function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig): void {
-  const netplan = netplanOf(network, cards)
+function writeNetwork({ root, interfaces }: Machine, { network = {} }: MachineConfig): void {
+  const netplan = netplanOf(network, interfaces)
   if (netplan === null) rmSync(join(root, NETPLAN), { force: true })
   else write(join(root, NETPLAN), netplan)
 }
@@ -141,9 +145,9 @@ function write(path: string, content: object): void {
 }
 
 /** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void {
+function rename({ root, interfaces, isKnown }: Machine, config: MachineConfig): void {
   const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
-  const name = nameOf(config, id, cards)
+  const name = nameOf(config, id, interfaces)
   const isGenerated = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
   if (name === null || !isGenerated || isKnown()) return
   for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname'])

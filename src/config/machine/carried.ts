@@ -1,9 +1,9 @@
 /**
- * Handles the machine settings that `muster upgrade --with-config` appends to an OS image, after the end of its file
- * system. The image's checksum and signature cover these settings, and they roll back together with the slot.
+ * Handles the cloud-config settings that `muster upgrade --with-config` appends to an OS image, after the end of its
+ * file system. The image's checksum and signature cover these settings, and they roll back together with the slot.
  *
- * An unconfirmed upgrade applies the settings without changing /oem. After confirmation they are written to the
- * machine's cloud-config, where users can edit them and later images find them.
+ * While the upgrade is in progress, the machine applies the settings directly from the image. Once the upgrade has
+ * succeeded, they are saved to the cloud-config in /oem, where users can edit them and later OS images read them.
  */
 import { existsSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -19,9 +19,15 @@ import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.t
 import { outlineOf } from './outline.ts'
 
 export const CLOUD_CONFIG = 'oem/90_custom.yaml'
-/** The file that records which OS image last wrote its settings to the cloud-config, and the previous settings. */
+/**
+ * The state file of `muster upgrade --with-config`. It records which OS image last updated the cloud-config, and the
+ * settings to restore on a rollback.
+ */
 const RECORD = 'oem/carried.json'
-/** A copy of the cloud-config settings appended to the running OS image, because the image file may be replaced. */
+/**
+ * The path where the cloud-config settings embedded in the running OS image are copied at boot. The copy is needed
+ * because an upgrade can replace the image file.
+ */
 const IMAGE_SETTINGS = 'run/muster-cloud-config/carried.yaml'
 const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 
@@ -69,8 +75,8 @@ export const EXPOSURE_HINT = 'remove the file and build again, or leave out --wi
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 
 /**
- * Extracts the cloud-config settings appended to the active OS image at boot. A fallback or recovery image uses /oem
- * instead, because its own, older settings may contain accounts that have since been removed.
+ * Extracts the cloud-config settings embedded in the active OS image at boot. Does nothing after booting a fallback or
+ * recovery image, because that image's older settings could bring back deleted accounts.
  */
 export function unpackCarried(root: string): void {
   const slot = join(root, ACTIVE)
@@ -110,8 +116,8 @@ const writeRecord = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
 
 /**
- * Returns the name and text of a copy of /oem/carried.json for the unencrypted partition. The copy omits the previous
- * cloud-config settings, which may contain secrets.
+ * Returns the file name and a redacted copy of /oem/carried.json, the state file of `muster upgrade --with-config`. The
+ * copy goes to an unencrypted partition, so it omits the saved cloud-config settings, which may contain secrets.
  */
 export function clearRecord(root: string): readonly [string, string] {
   const record = recordSchema.parse(jsonOrNull(readPart(join(root, RECORD), 0).toString()))
@@ -125,9 +131,8 @@ export const machineFileOf = (root: string): string =>
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
 /**
- * Detects that an upgrade's network settings cut this machine off from all other members. The usual health check misses
- * this on a cluster's only server, which needs no peer to be healthy.
- * @param others the other members
+ * Detects that an upgrade's new network settings have disconnected this machine from all other members (`others`). The
+ * usual health check cannot detect this in a single-server cluster, because that server stays healthy on its own.
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
   if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null
@@ -161,8 +166,8 @@ export function undoCarried(root: string): void {
 }
 
 /**
- * Splits the cloud-config into machine settings and the rest. Throws if the file is unreadable, because rewriting it
- * would then lose the network token.
+ * Splits the cloud-config into its OS settings (`machine`), which an upgrade may replace, and all other keys (`rest`).
+ * Throws if the file cannot be parsed. Otherwise the caller would rewrite the file without the network token.
  */
 function partsOf(root: string): { machine: string; rest: string } {
   const errors: ConfigIssue[] = []

@@ -39,8 +39,8 @@ export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
 ])
 
 /**
- * Matches an unconditional reboot or shutdown command. A conditional one is allowed, because it need not run at every
- * boot.
+ * Matches an unconditional reboot or shutdown command. Cloud-config commands run at every boot, so with such a command
+ * the machine would never stay up.
  */
 const SHUTDOWN_COMMAND =
   /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/

@@ -4,7 +4,10 @@ import { flag, listOf, matching, textOr, textThat } from './values.ts'
 
 const SERVERS_MAX = 8
 
-/** A Tang URL. HTTPS is rejected, because the CAs from `ca_certs` are not available while the disk is locked. */
+/**
+ * The URL of a Tang server, which unlocks the disk at boot. HTTPS is rejected, because the user's CA certificates
+ * (`ca_certs`) are not available until the disk is unlocked.
+ */
 const url = textThat(
   (given) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
   'is not the URL of a tang server',

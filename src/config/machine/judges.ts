@@ -34,10 +34,10 @@ const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
 export async function judge(
   { document, config, written, unread }: MachineReview,
   root: string,
-): Promise<Pick<MachineReview, 'faults' | 'remarks'>> {
+): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
   const { network = {} } = config
   const netplans = machinesIn(network)
-    .flatMap((cards) => netplanOf(network, cards) ?? [])
+    .flatMap((interfaces) => netplanOf(network, interfaces) ?? [])
     .map(yamlFor)
   const { stdout, stderr } = await execa(
     'unshare',
@@ -54,7 +54,7 @@ export async function judge(
     const message = `netplan and cloud-init could not check the cloud-config: ${stderr.split('\n').at(-1)}`
     return {
       faults: [],
-      remarks: [
+      warnings: [
         {
           ...NOWHERE,
           file: document.file,
@@ -85,25 +85,26 @@ export async function judge(
   const unknown = unread
     .filter((key) => !answer.keys.includes(key))
     .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
-  // Report cloud-init's errors only as warnings if `bootcmd` creates accounts, because validation does not run
-  // `bootcmd` and those accounts would appear to be missing.
+  // Validation does not run `bootcmd`. If `bootcmd` creates accounts, cloud-init may therefore wrongly report those
+  // accounts as missing, so its errors are downgraded to warnings.
   const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
   const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
   const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
-  return { faults: errors, remarks: isSure ? [] : cloudInitErrors }
+  return { faults: errors, warnings: isSure ? [] : cloudInitErrors }
 }
 
 /**
- * Lists the simulated machines for which netplan validates the configuration. One machine has no known interfaces. Each
- * other machine has one configured MAC address, plus the other interfaces of the same bond or bridge.
+ * Lists the sets of network interfaces to validate with netplan, one set per simulated machine. The first set is empty,
+ * for a machine whose MAC addresses are not in the configuration. Every other set contains one configured MAC address,
+ * plus the other interfaces of the same bond or bridge.
  */
 function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])
-  const cards = entries.flatMap(({ name, card }) =>
-    card === null ? [] : { name, address: card, own: namesOn(entries, [card]).difference(everywhere) },
+  const interfaces = entries.flatMap(({ name, mac }) =>
+    mac === null ? [] : { name, address: mac, own: namesOn(entries, [mac]).difference(everywhere) },
   )
-  return [[], ...cards.map(({ own }) => cards.filter((other) => !own.isDisjointFrom(other.own)))]
+  return [[], ...interfaces.map(({ own }) => interfaces.filter((other) => !own.isDisjointFrom(other.own)))]
 }
 
 /** Parses only the first line of a netplan error, because later lines quote the file and may show a Wi-Fi password. */

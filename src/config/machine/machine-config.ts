@@ -75,7 +75,9 @@ const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transfo
   all.filter((one) => one !== null),
 )
 
-/** The host name suffix used in Kairos examples. It is removed, because muster appends the same four digits. */
+/**
+ * Matches the machine ID template at the end of Kairos host names. muster strips it, and appends that suffix itself.
+ */
 const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 
 const hostName = matching(
@@ -197,7 +199,7 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
 export interface MachineReview extends MachinePart {
   readonly document: ConfigDocument
   readonly faults: ConfigIssue[]
-  readonly remarks: ConfigIssue[]
+  readonly warnings: ConfigIssue[]
   /** The top-level keys that muster ignores. They may or may not be valid cloud-init keys. */
   readonly unread: readonly string[]
 }
@@ -234,7 +236,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
     into(errors)(['disk_encryption'], 'is empty', 'write true or false')
   checkPasswords(written, into(errors), into(warnings))
   checkCommands(config, into(errors), into(warnings))
-  return { document, config, written, faults: errors, remarks: warnings, unread }
+  return { document, config, written, faults: errors, warnings, unread }
 }
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */

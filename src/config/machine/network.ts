@@ -60,11 +60,11 @@ const entrySchema = withoutRenderer(
   }),
 )
 
-const cards = withoutRenderer(named(text, entrySchema))
+const devicesSchema = withoutRenderer(named(text, entrySchema))
 const links = withoutRenderer(named(linkName, entrySchema))
 const SECTIONS = {
-  ethernets: cards,
-  wifis: cards,
+  ethernets: devicesSchema,
+  wifis: devicesSchema,
   bonds: links,
   bridges: links,
   vlans: links,
@@ -77,7 +77,7 @@ const sections = openMapOf({
   ...SECTIONS,
   version: textThat(
     (given) => given !== '1',
-    'is cloud-init’s older format, and muster takes netplan’s, which is version 2',
+    'is cloud-init’s older format, but muster requires netplan’s format, which is version 2',
     'convert it: `cloud-init devel net-convert -p FILE -k yaml -D debian -O netplan -d out`',
   ),
 })
@@ -96,7 +96,7 @@ export interface NetworkEntry {
   readonly settings: z.output<typeof entrySchema>
   readonly addresses: readonly string[]
   /** The MAC address that this netplan interface definition matches, or null. */
-  readonly card: string | null
+  readonly mac: string | null
   /** The names of the underlying interfaces: the members of a bond or bridge, or the parent of a VLAN. */
   readonly lower: readonly string[]
   /** Whether the interface is local to the machine, such as loopback or a bridge without members. */
@@ -120,7 +120,7 @@ export const entriesOf = (network: Network): NetworkEntry[] =>
           name,
           settings,
           addresses: addresses.map(rangeIn),
-          card: match?.macaddress ?? null,
+          mac: match?.macaddress ?? null,
           lower,
           isInternal,
         }
@@ -135,12 +135,12 @@ export const besideEntries = (network: Network): object =>
  * Returns the names of the netplan interfaces that apply to a machine with these MAC addresses. A bond applies if the
  * machine has at least one of the bond's members.
  */
-export function namesOn(entries: readonly NetworkEntry[], cards: readonly string[]): ReadonlySet<string> {
+export function namesOn(entries: readonly NetworkEntry[], macs: readonly string[]): ReadonlySet<string> {
   const names = new Set<string>()
   for (let before = -1; before < names.size; ) {
     before = names.size
-    for (const { name, card, lower } of entries) {
-      const isHere = card === null ? lower.length === 0 : cards.includes(card)
+    for (const { name, mac, lower } of entries) {
+      const isHere = mac === null ? lower.length === 0 : macs.includes(mac)
       if (isHere || lower.some((each) => names.has(each))) names.add(name)
     }
   }
@@ -149,11 +149,11 @@ export function namesOn(entries: readonly NetworkEntry[], cards: readonly string
 
 function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   const names = entries.map(({ name }) => name)
-  for (const [index, { section, name, card, lower, settings }] of entries.entries()) {
+  for (const [index, { section, name, mac, lower, settings }] of entries.entries()) {
     const earlier = entries.slice(0, index)
     if (earlier.some((other) => other.name === name))
       refuse([section, name], 'is also the name of another entry', 'give each entry a unique name')
-    const same = earlier.find((other) => card !== null && other.card === card)
+    const same = earlier.find((other) => mac !== null && other.mac === mac)
     if (same !== undefined)
       refuse(
         [section, name, 'match', 'macaddress'],

@@ -13,16 +13,18 @@ export interface NetworkInterface {
 export function nameOf(
   { hostname }: MachineConfig,
   machineId: string,
-  cards: readonly NetworkInterface[],
+  interfaces: readonly NetworkInterface[],
 ): string | null {
   if (typeof hostname === 'string') return `${hostname}-${machineId.slice(0, 4)}`
-  const found = Object.entries(hostname ?? {}).find(([card]) => cards.some(({ address }) => address === card))
+  const found = Object.entries(hostname ?? {}).find(([mac]) =>
+    interfaces.some(({ address }) => address === mac),
+  )
   return found?.[1] ?? null
 }
 
 /**
- * A last-resort default route, as in 80-dhcp.network, because k3s does not start without a default route. The metrics
- * count down from netplan's maximum, because netplan warns about equal metrics.
+ * Builds a lowest-priority default route, because k3s does not start without a default route. Each interface uses a
+ * different metric, because netplan warns about default routes with equal metrics.
  */
 const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
 
@@ -30,22 +32,23 @@ const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metr
  * Returns the netplan configuration for this machine's interfaces, or null if no entry applies. Without this filter,
  * netplan would also create other machines' bonds and bridges, with their IP addresses.
  */
-export function netplanOf(network: Network, cards: readonly NetworkInterface[]): object | null {
+export function netplanOf(network: Network, interfaces: readonly NetworkInterface[]): object | null {
   const entries = entriesOf(network)
   const here = namesOn(
     entries,
-    cards.map(({ address }) => address),
+    interfaces.map(({ address }) => address),
   )
-  // netplan can match a Wi-Fi interface only by name, not by MAC address.
-  const interfaceName = ({ section, card }: NetworkEntry): string | undefined =>
-    section === 'wifis' ? cards.find(({ address }) => address === card)?.name : undefined
+  // Looks up the name of a Wi-Fi interface that the user identified by MAC address, because netplan can match Wi-Fi
+  // interfaces only by name.
+  const interfaceName = ({ section, mac }: NetworkEntry): string | undefined =>
+    section === 'wifis' ? interfaces.find(({ address }) => address === mac)?.name : undefined
   const names = new Map(
     entries
       .filter(({ name }) => here.has(name))
       .map((entry) => [entry.name, interfaceName(entry) ?? entry.name]),
   )
   const sections: Record<string, Record<string, object>> = {}
-  for (const [index, { section, name, settings, lower, addresses, card, isInternal }] of entries.entries()) {
+  for (const [index, { section, name, settings, lower, addresses, mac, isInternal }] of entries.entries()) {
     const called = names.get(name)
     if (called === undefined) continue
     const { dhcp4 = false, routes = [], parameters, link } = settings
@@ -61,7 +64,7 @@ export function netplanOf(network: Network, cards: readonly NetworkInterface[]):
           (dhcp4 || addresses.some((each) => !each.includes(':'))) && {
             routes: [...routes, fallbackRoute(index)],
           }),
-        ...(section === 'wifis' && card !== null && { match: undefined }),
+        ...(section === 'wifis' && mac !== null && { match: undefined }),
         ...(link === undefined ? below.length > 0 && { interfaces: below } : { link: below[0] }),
         ...(parameters?.primary !== undefined &&
           lower.includes(parameters.primary) && {
@@ -89,7 +92,8 @@ export function cloudInitOf(
   systemGroups: readonly string[] = [],
 ): object {
   const { hostname, network, disk_encryption, users = [], ...rest } = config
-  // /etc/passwd is reset at each boot but /home persists, so each account must get the UID of its home directory.
+  // Accounts are recreated at each boot, but /home persists. Give each account the UID that owns its home directory,
+  // and give new accounts a UID that is not taken. Otherwise users could lose access to their files.
   const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
   const idOf = ({ name, uid, system }: Account): number | undefined => {
     if (uid !== undefined || system === true || ids.system.has(name)) return uid
@@ -100,8 +104,8 @@ export function cloudInitOf(
     taken.add(free)
     return free
   }
-  // useradd fails if a group has the account's name. Such an account gets the primary group `users`, because joining
-  // the existing group, such as `admin`, could grant it privileges.
+  // useradd creates a group named after each new account, and fails if that group already exists. In that case, use
+  // `users` as the primary group. Reusing the existing group, such as `admin`, could grant unintended privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
@@ -127,7 +131,7 @@ const withoutEmpty = (keys: object): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
 /**
- * Builds a cloud-init user entry. It enables password login if a password is set, which cloud-init does not by default.
+ * Builds a cloud-init user entry. Password login is enabled if a password is set, although cloud-init's default is off.
  */
 function accountOf(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account

@@ -16,7 +16,10 @@ type Named = readonly [name: string, value: unknown]
 const keysOf = (account: string, keys: readonly string[] = []): Named[] =>
   keys.map((key) => [`the SSH key …${/ AAAA\S*(\S{8}.*)/.exec(key)?.[1]} of ${account}`, key.trim()])
 
-/** Lists each setting with its checksum. `hostname` is omitted, because an upgrade never renames a machine. */
+/**
+ * Lists the cloud-config's OS settings with a checksum of each value, to show what an upgrade would change. `hostname`
+ * is omitted, because an upgrade never renames a machine.
+ */
 export function outlineOf(config: MachineConfig): OutlineItem[] {
   const {
     users = [],

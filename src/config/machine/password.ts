@@ -17,14 +17,14 @@ export const isShadowField = (given: string): boolean =>
 
 /** Matches text that is not a usable password hash, but was probably not meant as a clear-text password either. */
 const AMBIGUOUS: readonly RegExp[] = [
-  // A marker for "no password", such as the x of /etc/passwd, or a marker with extra quotes.
+  // A placeholder for "no password", such as `x` (as in /etc/passwd), `locked` or `!`, possibly in stray quotes.
   /^["'\\]*(x+|NP|LK|locked|disabled|none|null|false|[*!]+)["']*$/i,
   // A crypt(3) hash that is escaped, quoted, wrapped, part of a line of /etc/shadow, or lacks its first $.
   /(^|[^a-z0-9])\$(1|2[abxy]?|[3567]|g?y|md5|sha1|apr1|argon2i?d?)\\*\$/i,
   /^(1|2[abxy]?|[567]|g?y)\$\S+\$[./\w]{20}/,
   // An LDAP hash.
   /^\{(CRYPT|S?SHA|S?MD5|PBKDF2|ARGON2)[\w-]*\}/i,
-  // A DES hash, whose last character encodes only four bits.
+  // A traditional 13-character DES crypt(3) hash. Only 16 different characters can occur in its last position.
   /^!*(?=.*[a-z])(?=.*[A-Z])[./0-9A-Za-z]{12}[.26AEIMQUYcgkosw]$/,
   // A template variable that was not expanded.
   /^(\$\{.*\}|\$\(.*\)|\$[A-Z_]+|\{\{.*\}\}|<[\w -]+>)$/,
@@ -84,7 +84,10 @@ const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
   })
   .pipe(change)
 
-/** Converts `chpasswd.list` to `chpasswd.users`, because cloud-init treats `*` or `$y$…` in a list as clear text. */
+/**
+ * Converts `chpasswd.list` to `chpasswd.users`. In `chpasswd.list`, cloud-init would mistake the lock marker `*` or a
+ * yescrypt hash for a clear-text password.
+ */
 export const chpasswdSchema = mapOf({
   expire: flag.optional(),
   users: listOf(change).nullish(),
@@ -97,8 +100,9 @@ const writtenPasswords = z.object({
 })
 
 /**
- * Rejects passwords that look like placeholders or damaged hashes when an image is built. At boot, such a password is
- * locked instead, because an error would discard all accounts and their SSH keys.
+ * Rejects passwords that look like placeholders or damaged hashes. This check runs when an image is built, but not at
+ * boot, where such a password is only disabled. Rejecting it at boot would discard the whole `users` list, including
+ * the SSH keys.
  */
 export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
   const { users, chpasswd } = writtenPasswords.parse(written)

@@ -65,7 +65,8 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
     })
 
 /**
- * Validates strings with one schema and other values with another. Unlike a union, it reports only one schema's errors.
+ * Validates strings with `ifText` and other values with `otherwise`. A zod union would report the errors of both
+ * schemas.
  */
 export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
   z.unknown().transform((given, context): z.output<First> | z.output<Second> => {

@@ -15,7 +15,7 @@ export interface ManifestIssue {
 
 type YamlDocument =
   | { readonly value: unknown; readonly line: number; readonly warnings: readonly ManifestIssue[] }
-  | { readonly fault: ManifestIssue }
+  | { readonly error: ManifestIssue }
 
 const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
@@ -25,7 +25,8 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
     const read = readDocument(part, line)
-    // k3s treats a document that starts with `{` as JSON, unless a `---` on the file's first line precedes the `{`.
+    // k3s parses a manifest document as JSON instead of YAML if it starts with `{`. For the first document, k3s looks
+    // at the start of the file, so a leading `---` makes it YAML.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
       ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
@@ -46,15 +47,15 @@ function readDocument(text: string, firstLine: number): YamlDocument {
     const lineOf = (offset = 0): number => firstLine + lines.linePos(offset).line - 1
     if (error !== undefined) {
       const message = `is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
-      return { fault: { message, hint: 'check indentation, quotes and brackets at this line' } }
+      return { error: { message, hint: 'check indentation, quotes and brackets at this line' } }
     }
     const { errors, warnings } = inspect(document, lineOf)
-    if (errors[0] !== undefined) return { fault: errors[0] }
+    if (errors[0] !== undefined) return { error: errors[0] }
     const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
     const message = `cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
-    return { fault: { message, hint: 'replace the YAML aliases with their values' } }
+    return { error: { message, hint: 'replace the YAML aliases with their values' } }
   }
 }
 
@@ -66,7 +67,7 @@ function parse(text: string) {
     uniqueKeys: false,
     merge: true,
     logLevel: 'error',
-    // Strict mode requires a space before a comment, but Kubernetes does not.
+    // Accept a `#` comment with no space before it, as Kubernetes does. The parser's strict mode would reject it.
     strict: false,
   })
   return { document, lines, error: document.errors[0] }
@@ -112,7 +113,10 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
   return { errors, warnings }
 }
 
-/** An indentation, in columns, that is assumed to be deeper than that of any real manifest. */
+/**
+ * The maximum number of spaces added when re-indenting a multi-line YAML value. Real manifests are not nested this
+ * deeply.
+ */
 const INDENT_MAX = 200
 
 /** Indents the continuation lines of bracketed and quoted values, without changing values or line numbers. */

@@ -18,7 +18,7 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
     })
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
     warnings.push({
-      message: `has a resourceVersion in ${called}, as \`kubectl get\` prints it: Kubernetes will refuse to create the object`,
+      message: `has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
   const containers = containersOf(value)

@@ -33,15 +33,15 @@ export type ManifestReading =
       readonly objects: readonly ManifestObject[]
       readonly warnings: readonly ManifestIssue[]
     }
-  | ({ readonly kind: 'fault' } & ManifestIssue)
+  | ({ readonly kind: 'error' } & ManifestIssue)
 
-/** @param source the manifest's path or URL, which prefixes every message */
+/** Parses and validates a manifest. `source` is the manifest's path or URL, and is the prefix of every message. */
 export function readManifest(bytes: Uint8Array, source: string): ManifestReading {
   const named = ({ message, hint }: ManifestIssue): ManifestIssue => ({
     message: `${source} ${message}`,
     hint,
   })
-  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'fault', ...named(issue) })
+  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...named(issue) })
   if (bytes.length > MANIFEST_BYTES_MAX) return refuse(TOO_LARGE)
   const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
@@ -53,7 +53,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
   const warnings: ManifestIssue[] = [pasteError(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
-    if ('fault' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.fault)
+    if ('error' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.error)
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1
@@ -118,14 +118,16 @@ function wrongFileType(text: string): ManifestIssue | null {
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null
   return {
     message: 'is a Helm template, not a manifest',
-    hint: 'render it first: `helm template NAME CHART > app.yaml`',
+    hint: 'install the chart with `helm install NAME CHART`, using the kubeconfig that `muster kubeconfig` prints',
   }
 }
 
 /** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
 const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm')
 
-/** Reports code fences and Unicode spaces from copy and paste. They are not removed, as they may be intentional. */
+/**
+ * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.
+ */
 function pasteError(text: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]

@@ -24,7 +24,7 @@ const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 const SETUP_HINT =
   'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'
 
-/** @param hasToken whether the environment provides a token, in which case no file is required */
+/** Finds and parses the configuration files. No file is required if the environment provides the token (`hasToken`). */
 export function readDocuments(
   named: readonly string[],
   variable: string | undefined,

@@ -20,7 +20,7 @@ export interface MergedConfig {
   mayBeSet(key: string): boolean
 }
 
-/** @param isPartial whether any file was unreadable or had misplaced keys */
+/** Merges the `muster:` blocks of all files. `isPartial` is true if any file was unreadable or had misplaced keys. */
 export function mergeBlocks(
   blocks: readonly MusterBlock[],
   isPartial: boolean,
@@ -44,7 +44,7 @@ export function mergeBlocks(
     blocks.some(({ faulty }) =>
       faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
-  // A key counts as mistyped if the hint of an earlier error suggests it as the intended key.
+  // A key counts as misspelled if an earlier error has a "did you mean" hint that suggests this key.
   const isMistyped = (key: string): boolean =>
     errors.some(({ hint }) => hint === `did you mean muster.${key}?`)
   return {

@@ -57,8 +57,8 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   if (typeof url !== 'string' || url === '') return null
   return {
     ...document.place(['config_url']),
-    message: 'names a configuration that Kairos downloads, but its agent has not passed that on to muster',
-    hint: 'let `kairos-agent start` start muster, or write muster’s settings into a file in /oem',
+    message: 'points to a remote configuration, but kairos-agent has not passed that configuration to muster',
+    hint: 'start muster with `kairos-agent start`, or write muster’s settings into a file in /oem',
   }
 }
 

@@ -49,7 +49,9 @@ export const DEFAULTS = {
     mdns: true,
     dht: true,
     peers: [],
-    /** Discovery contacts no external host unless the user configures one. */
+    /**
+     * There are no default rendezvous servers, so muster contacts no external host for discovery unless configured to.
+     */
     rendezvous: [],
     /** The protocol ID of the IPFS DHT. */
     rendezvousProtocol: '/ipfs/kad/1.0.0',
@@ -57,22 +59,27 @@ export const DEFAULTS = {
   role: 'auto',
   serverPreference: 'neutral',
   allowEphemeral: false,
-  /** The wait for more machines before bootstrap. It covers the spread in boot times of identical machines. */
+  /**
+   * How long to wait for more machines before forming a cluster, because machines finish booting at different times.
+   */
   settleMs: 10_000,
   /**
    * With `expect: 1`, a machine waits this long for peer discovery before it forms a cluster. Otherwise it could
    * overlook an existing machine and form a second cluster.
    */
   settleAloneMs: DISCOVERY_MS,
-  /** The wait before forming a cluster with `expect: 1` and a rendezvous server. A public DHT lookup takes a minute. */
+  /**
+   * How long a single machine (`expect: 1`) searches for peers before forming a cluster, if it uses a rendezvous
+   * server. The wait is long because a lookup in a public DHT takes about a minute.
+   */
   settleAfarMs: 3 * 60_000,
-  /** `::` is skipped on machines without IPv6. */
+  /** By default, listen on all IPv4 and IPv6 addresses. Machines without IPv6 ignore `::`. */
   listen: ['0.0.0.0', '::'],
   state: '/var/lib/muster',
   /** The state directory on Kairos, where only /usr/local survives an OS upgrade. */
   stateOnKairos: '/usr/local/muster',
   socket: '/run/muster.sock',
-  /** The dashboard listens on the port after the peer-to-peer port 7946. */
+  /** The default port of the dashboard, which is one above the peer-to-peer port. */
   page: { port: 7947, listen: [] },
   /** The remote API listens only if the configuration has a `remote` section. */
   remote: { port: 7948, listen: ['0.0.0.0', '::'] },

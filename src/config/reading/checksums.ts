@@ -27,7 +27,7 @@ export function readChecksum(
   if (list === null) return null
   const found = checksumIn(list, name)
   if ('sha256' in found) return found.sha256
-  errors.push({ ...place, message: `${found.fault} for ${shown(name)}`, hint: HINT })
+  errors.push({ ...place, message: `${found.error} for ${shown(name)}`, hint: HINT })
   return null
 }
 

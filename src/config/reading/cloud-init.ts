@@ -45,8 +45,7 @@ export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   if (key === undefined) return null
   return {
     ...document.place([key]),
-    message:
-      'embeds a muster configuration, which muster can read only after a machine has written it to disk',
-    hint: 'save the embedded content as a separate file, and specify that file; or move the `muster:` block to the top level',
+    message: 'embeds a muster configuration file, but muster cannot read embedded files',
+    hint: 'save the embedded content as a separate file, and specify that file. Alternatively, move the `muster:` block to the top level',
   }
 }

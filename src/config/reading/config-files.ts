@@ -32,7 +32,10 @@ const CONTAINER_SECRETS = '/run/secrets/'
 export interface ConfigFile {
   readonly file: string
   readonly text: string
-  /** The file was found in a directory shared with other programs, so it is ignored unless it has muster's keys. */
+  /**
+   * True if muster found the file by scanning a directory that other programs use too. Such a file may belong to
+   * another program, so it is ignored unless it contains keys that muster reads.
+   */
   readonly isFound: boolean
   readonly isPublic: boolean
   /** The number of the first line that is neither UTF-8 nor UTF-16, or null. */
@@ -92,13 +95,15 @@ export function isKairos(root: string): boolean {
 const ABSENT = 'does not exist'
 
 /**
- * Whether the error reports a missing file that has to exist only on the machine that will use the configuration. Token
- * and checksum files do not count, because they are needed to read the configuration.
+ * Whether the error only says that a file named in the configuration does not exist. That is acceptable if the
+ * configuration is meant for other machines. Returns false for token and checksum files, which are always required.
  */
 export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
 
-/** @param place the location in another file that refers to this file */
+/**
+ * Reads a configuration file as text. `place` is the setting that refers to the file, and is used in error messages.
+ */
 export function readConfigFile(
   file: string,
   isFound: boolean,

@@ -22,7 +22,9 @@ const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
 const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
 /** How many lines are searched for the `#cloud-config` header. As in Kairos, comments may precede the header. */
 const HEADER_LINES = 10
-/** Limits YAML alias expansion ("billion laughs"), but allows two aliases per machine in the largest cluster. */
+/**
+ * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
+ */
 export const ALIASES_MAX = 10_000
 
 /** The YAML errors that are safe to show. Other error messages quote the file, which may contain secrets. */
@@ -84,7 +86,8 @@ export class ConfigDocument {
         uniqueKeys: false,
         // Enable merge keys (`<<: *name`), because Kairos supports them.
         merge: true,
-        // With the log level `silent`, the parser would not report a file that has several YAML documents.
+        // Use `error` instead of `silent`, which would also suppress the parser's error for a file with several YAML
+        // documents.
         logLevel: 'error',
       })
     } catch {
@@ -137,7 +140,7 @@ export class ConfigDocument {
       keepTexts(node)
       return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
-      const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than ${ALIASES_MAX} times`
+      const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than ${ALIASES_MAX} times`
       errors.push({ ...this.place([key]), message, hint: 'replace the YAML aliases with their values' })
       return undefined
     }
@@ -192,8 +195,8 @@ export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /**
- * Whether the YAML documents after a file's first can be ignored, as Kairos does. They can if they are empty or, in a
- * cloud-config, contain no key that muster reads.
+ * Whether the YAML documents that follow a file's first document can be ignored safely. They can if they are empty, or
+ * if `ours` (the keys that muster reads) is given and they contain none of those keys.
  */
 const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||

@@ -4,7 +4,7 @@ import * as z from 'zod'
 
 /** The maximum token length. Generated tokens have a few hundred characters, but users edit them. */
 const TEXT_MAX = 8_192
-/** An EdgeVPN token with fewer secret characters than this counts as guessable. A generated token has 5 × 43. */
+/** An EdgeVPN token with fewer secret characters than this counts as guessable. Generated tokens have 215. */
 const MATERIAL_MIN = 22
 
 /** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */

@@ -24,7 +24,10 @@ export function bareToken(text: string): string {
   return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : found
 }
 
-/** Extracts the token without decoding quoted-printable text, as release 3613af61 did. */
+/**
+ * Extracts a network token from pasted text, without undoing the quoted-printable encoding of email. Release 3613af61
+ * read tokens this way, so existing clusters may use the result as their token.
+ */
 export function tokenAsWritten(text: string): string {
   if (text.length > TEXT_MAX) return text
   const own = [
@@ -75,7 +78,8 @@ function edgevpnToken(text: string): string | null {
 const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
 
 /**
- * Lists the possible texts of a line-wrapped token: from `start` to the end of its line, then with one more line each.
+ * Lists candidates for a token that may be wrapped over several lines. The first candidate is the token's first line,
+ * and each further candidate appends the next line.
  */
 function unwrappedCandidates(text: string, start: string): string[] {
   const at = text.indexOf(start)

@@ -4,7 +4,9 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 
-/** The longest string that a message may quote. Tokens and keys are longer than this. */
+/**
+ * The longest value that an error message may quote. Longer values are hidden, because they could be tokens or keys.
+ */
 const SHOWN_MAX = 32
 
 /** Whether a string might be a secret. False positives are preferred to leaks. */

@@ -81,7 +81,7 @@ export const texts = (what: string, nameError: (name: string) => string | null) 
       }
     })
 
-/** @param zero a word that stands for 0s, such as `never` */
+/** Builds the schema for a duration. `zero` is an optional keyword that means 0s, such as `never`. */
 export function duration(maxMs: number, longest: string, zero?: string) {
   const what = `a duration such as 10s, 2m or 1h30m${zero === undefined ? '' : `, or ${zero}`}`
   const read = (value: string): number | null => (value.toLowerCase() === zero ? 0 : durationMs(value))
@@ -95,8 +95,8 @@ export function duration(maxMs: number, longest: string, zero?: string) {
 const RATE = /^(\d{1,6})([kMG])B\/s$/
 const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
 /**
- * The lowest allowed transfer rate limit, in bytes per second. At lower rates, image transfers would be impractically
- * slow and each data frame would stall the connection.
+ * The lowest rate limit that users may set for file transfers, in bytes per second. At lower rates, transfers would be
+ * impractically slow, and each data frame would delay the other traffic on its connection for too long.
  */
 const RATE_MIN = 64_000
 

@@ -18,7 +18,7 @@ const CONFIG_PATH = '/etc/muster/muster.yaml'
 const START = 'systemctl enable --now muster'
 const FORMAT = { lineWidth: 0, flowCollectionPadding: false, directives: false } as const
 
-/** @param path a file with a `muster:` block. If it is a cloud-config, its other keys are kept. */
+/** Generates cloud-init user data from a file with a `muster:` block. Other cloud-config keys in the file are kept. */
 export function makeUserData(path: string, packageSource: PackageSource): UserData {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
@@ -31,8 +31,8 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   // 1.2 interpret them differently.
   const options = { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' } as const
   const body = source.text.replace(/^#cloud-config.*\n/m, '')
-  // Replace non-breaking spaces only if the text looks pasted: it has one in the indentation or after a colon, or it
-  // has a code fence. Otherwise they may be intended content of embedded files.
+  // Replace non-breaking spaces only if the text looks pasted from a web page, because embedded files may contain them
+  // on purpose. The signs are a Markdown code fence, or a non-breaking space in the indentation or after a colon.
   const isPasted = /^ *[^\S \t\r\n]|:[^\S \t\r\n]|^```/m.test(body)
   const output = parseDocument(isPasted ? plainYaml(body) : body, options)
   if (isMap(output.contents)) output.contents.flow = false

@@ -1,3 +1,4 @@
+/** Derives read-only types from zod schemas. */
 import type * as z from 'zod'
 
 /** The output type of a zod schema, made deeply read-only. */

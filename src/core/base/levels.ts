@@ -10,7 +10,7 @@
 export const LEVEL = 16
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
- * existing cluster instead of forming a second one (rule 1).
+ * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
  */
 export const FIRST_LEVEL = 15
 
@@ -40,7 +40,8 @@ export const SINCE = {
   'message.beat.facts.os.levels': 16,
   'message.beat.answer.view.nodes.os.levels': 16,
   'message.lead.view.nodes.os.levels': 16,
-  // muster 0.3.0 supports level 16 but predates the following message keys, so it drops them when parsing.
+  // The following message keys were added to format level 16 after muster 0.3.0 was released. A 0.3.0 node ignores
+  // them, although it supports level 16.
   'message.beat.facts.serving': 16,
   'message.beat.answer.view.nodes.serving': 16,
   'message.lead.view.nodes.serving': 16,

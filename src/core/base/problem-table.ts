@@ -70,6 +70,10 @@ export const PROBLEMS = {
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   'app.refused.NAME': 'Kubernetes refuses the manifest NAME.',
 
+  'backup.drill':
+    'This machine is part of a recovery drill, so it sends no alerts and writes no off-site backups.',
+  'backup.earlier-cluster':
+    'The backup folder or bucket has backups of an earlier cluster, which this new cluster can recover.',
   'backup.not-copied.NAME': 'Backups cannot be copied to the destination NAME.',
   'backup.too-old': 'A backup of the datastore is overdue.',
   'backup.unscheduled': 'No backups are scheduled, because the cluster predates automatic backups.',
@@ -301,6 +305,7 @@ export const PROBLEMS = {
   'volume.annotation.NAME': 'A backup annotation on the PersistentVolumeClaim NAME is invalid.',
   'volume.damaged.NAME': 'Backups of the volume NAME cannot be read back.',
   'volume.failed.NAME': 'The last attempt to back up the volume NAME failed.',
+  'volume.fills-disk.NAME': 'The volume NAME takes a large part of a nearly full disk.',
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',

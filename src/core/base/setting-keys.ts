@@ -25,8 +25,8 @@ interface SettingRow {
   /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
   /**
-   * What `config apply` does if the file omits this setting, instead of resetting it. `stays` keeps the current value.
-   * `program` keeps it unless the operator allows the reset, which reverts k3s or k0s to the preinstalled binary.
+   * What `muster config apply` does if the file omits this setting. By default, the setting is reset. `stays` keeps the
+   * value. `program` marks settings that select the k3s or k0s binary, which are reset only if the operator allows it.
    */
   readonly leftOut?: 'stays' | 'program'
   /** Each machine has its own value, which `config set` cannot change. The cluster only records whether one is set. */

@@ -61,7 +61,7 @@ export interface Settings {
   readonly pin: Digest | null
   /** How long bootstrap waits for another machine to appear. */
   readonly settleMs: number
-  /** If set, only these nodes may form the cluster (rule 9). */
+  /** If set, only these nodes may form the cluster (rule 9 of docs/protocol.md). */
   readonly founders: readonly NodeId[] | null
   /**
    * Whether this machine should become a server. With `never` it also does not propose a new cluster, because a

@@ -12,12 +12,18 @@ export interface Step {
   readonly crypto: Crypto
   readonly state: NodeState
   readonly effects: Effect[]
-  /** More events are queued. Timeouts should not fire yet, because the awaited replies may be in the queue. */
+  /**
+   * True if more input events are waiting to be processed. Timeouts should not fire then, because a reply that seems to
+   * be missing may be among those events.
+   */
   readonly isBehind?: boolean
   dirty: boolean
 }
 
-/** Updates the durable state, which is written to disk before any resulting message is sent (rule 2). */
+/**
+ * Updates the durable state, which is written to disk before any resulting message is sent (rule 2 of
+ * docs/protocol.md).
+ */
 export function persist(step: Step, changes: Partial<Durable>): void {
   step.state.durable = { ...step.state.durable, ...changes }
   step.dirty = true

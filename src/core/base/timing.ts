@@ -3,8 +3,8 @@
 /** How often a node renews its gossip record during discovery, to show that it is still alive. */
 export const RECORD_RENEW_MS = 10_000
 /**
- * How often a node renews its gossip record once the cluster has formed. Renewals then only make up for lost updates,
- * and cost 20 bytes/s with ten nodes.
+ * How often a node re-announces itself by gossip once the cluster has formed. The interval is long, because the
+ * announcements then only repair lost updates. They cost 20 bytes/s with ten nodes.
  */
 export const RECORD_FORMED_RENEW_MS = 300_000
 /** A gossip record counts as stale after three missed renewals. */
@@ -18,7 +18,7 @@ export const RECORDS_PER_MESSAGE = 64
 
 /** Clusters with at least this many members broadcast less, because traffic would grow quadratically. */
 export const LARGE_CLUSTER_FROM = 32
-/** From this cluster size on, only some nodes respond to a new node, and only one sends it all gossip records. */
+/** In clusters of at least this size, only some nodes gossip with a new node, so that it is not flooded. */
 export const SHARED_WORK_FROM = 8
 /** The number of hash buckets for comparing gossip records. A full store has about 64 records per bucket. */
 export const RECORD_BUCKETS = 64
@@ -39,7 +39,10 @@ export const TIMER_SLACK_MS = 1_000
 export const GOSSIP_FORMED_MS = 10_000
 /** The gossip interval in a small, fully connected cluster in which no node has restarted recently. */
 export const GOSSIP_IDLE_MS = 20_000
-/** How long a restarted node is included in every gossip round, to detect a clone with the same identity. */
+/**
+ * For this long after a peer restarts, this node gossips with it in every round. The apparent restart may be a clone
+ * with the same node key, which shows when the old daemon process keeps answering.
+ */
 export const RESTART_ASKED_MS = 60_000
 export const RESTARTS_ASKED_MAX = 8
 /** The minimum interval between requests for gossip records, because all peers would send the same ones. */
@@ -49,14 +52,14 @@ export const RECORDS_ASK_MS = 500
  * node gossips with one peer per round.
  */
 export const GOSSIP_FANOUT = 2
-/** The maximum number of peers that an update is pushed to. */
+/** The maximum number of peers to which a node directly sends a new gossip record or a new plan. */
 export const PUSH_MAX = 64
 
 /** Nodes propose a new cluster in a fixed order and this far apart, so that their proposals rarely compete. */
 export const CANDIDATE_RANK_WAIT_MS = 1_500
 /** How often a bootstrap candidate resends its requests. This exceeds a round trip on a bad link. */
 export const BOOTSTRAP_RETRY_MS = 400
-/** How long bootstrap waits for the latency measurement of a new peer. This allows three long-distance pings. */
+/** How long bootstrap waits to measure a new peer's latency: enough for three pings over a long-distance link. */
 export const LATENCY_MEASURED_MS = 2_000
 /** Machines with a higher latency are avoided as servers, because each datastore write takes a round trip. */
 export const SERVER_LATENCY_MAX_MS = 100
@@ -102,17 +105,17 @@ export const LEADER_RECONNECT_MS = 4_000
  * allows for a few round trips and a disk write.
  */
 export const SECOND_VOTER_MS = 5_000
-/** The retry interval for messages that move a peer to another cluster generation. */
+/** The retry interval for the messages that tell peers about a disaster recovery (`muster recover`). */
 export const GENERATION_RETRY_MS = 2_000
 /** How long a peer may stay in an earlier cluster generation before that is reported as a conflict. */
 export const GENERATION_BEHIND_MS = 10_000
-/** How long a disconnected peer of another cluster generation stays in the status: three gossip rounds. */
+/** How long the status still reports a split after `muster recover` once the peer on the other side disconnects. */
 export const GENERATION_SHOWN_MS = 30_000
 /** How long `muster recover` waits for peers: enough for a round trip, a state transfer and a slow disk write. */
 export const SURVEY_MS = 3_000
 /**
- * How often the set of voting servers may change until `muster recover` resets the count. The limit exists because a
- * returning node must verify every change. Finishing a removal and returning to an earlier set are exempt.
+ * The maximum number of changes to the set of voting servers, because a returning node must verify every change.
+ * `muster recover` resets the count. Finishing a removal and returning to an earlier set are exempt from the limit.
  */
 export const VOTER_CHANGES_MAX = 250
 
@@ -146,7 +149,7 @@ export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MAN
 export const PROBE_MS = 2_000
 /** How often the leader requests kubelet probes. This allows one probe and a slow round trip. */
 export const PROBE_ROUND_MS = 3_000
-/** How long a kubelet probe's result is valid after it was requested: until the next probe's result is due. */
+/** How long the result of a kubelet probe stays valid, which is until the next probe's result is due. */
 export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
 /** The maximum number of machines that are probed in one round. */
 export const PROBED_MAX = 64
@@ -155,16 +158,17 @@ export const PROBED_MAX = 64
  * daemon, so a mere restart of the daemon makes the machine look dead.
  */
 export const FAILOVER_RELAYED_MS = 60_000
-/** Failover ends once a machine has been unreachable this long, because Kubernetes has moved its pods by then. */
+/** muster stops marking a machine as failed after this long, because Kubernetes has moved its pods by then. */
 export const FAILOVER_END_MS = 8 * 60_000
 /**
- * Failover is suppressed if most machines are unreachable at once. That check ignores machines that have been
- * unreachable for this long. The value must exceed FAILOVER_END_MS.
+ * A machine that has been unreachable for this long is left out when the leader checks that half of the machines
+ * respond, which is required for a failover. Otherwise long-dead machines could prevent every failover. The value must
+ * exceed FAILOVER_END_MS.
  */
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
 /** The polling interval for the apps that a rollout waits for. */
-export const APPS_LOOK_MS = 2_000
+export const APPS_POLL_MS = 2_000
 /** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
@@ -175,7 +179,10 @@ export const APPS_OVERDUE_MS = 5 * 60_000
 
 export const REPLICATION_RETRY_MS = 400
 
-/** How long a node waits for mesh paths to all live peers, so that one broken peer cannot block the others. */
+/**
+ * How long a starting node waits for mesh connections to all live peers before it continues without them. Without this
+ * limit, one broken peer would keep all other nodes from starting.
+ */
 export const MESH_WAIT_MS = 20_000
 
 /** How often a non-voter checks whether its status has changed, and sends a heartbeat if it has. */
@@ -187,14 +194,14 @@ export const FULL_RATE_HEARTBEATS_MAX = 128
 /** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
 export const FACTS_REPEAT_MS = 10_000
 /** A disconnected node counts as unreachable this long after its last message. */
-export const SILENT_MS = 3_000
+export const UNREACHABLE_AFTER_MS = 3_000
 /** A connected node counts as unreachable this long after its last message. This exceeds heartbeat intervals. */
-export const CONNECTED_SILENT_MS = 6_000
+export const CONNECTED_TIMEOUT_MS = 6_000
 /**
  * A connected agent in a large cluster counts as unreachable after this time. Every change of reachability is
  * broadcast, so a shorter timeout could turn brief congestion into a flood of updates that causes more congestion.
  */
-export const LARGE_CLUSTER_SILENT_MS = 10_000
+export const LARGE_CLUSTER_TIMEOUT_MS = 10_000
 /** How long a node has to reconnect before it counts as unreachable. */
 export const RECONNECT_MS = 2_000
 /** How long a joining node waits before it asks the next server. */
@@ -227,9 +234,7 @@ export const RECALL_MS = 10_000
 export const RECALL_RETRY_MS = 1_000
 
 export const PERMIT_RETRY_MS = 500
-/**
- * All approvals (permits) for taking a server down must arrive within this time, which is one round trip on a bad link.
- */
+/** The approvals for a server's restart must arrive within this time, which allows one round trip on a bad link. */
 export const PERMIT_ROUND_MS = 3_000
 /** The servers' approval of a reboot expires after this time, because another server may have gone down since. */
 export const REBOOT_PERMIT_MS = 60_000
@@ -260,21 +265,24 @@ export const OS_ROLLOUT_STEP_MS = 20 * 60_000
  * gave has expired, so no quorum depends on the server.
  */
 export const ISOLATED_MS = 90_000
-/** A server checks every 1 to 2 s whether it is isolated. A gap longer than this means that its process was frozen. */
+/**
+ * The longest allowed gap between two checks of whether this server is cut off from the cluster. The checks run every 1
+ * to 2 s, so a longer gap means that the daemon was frozen, and the time in isolation is counted from zero again.
+ */
 export const ISOLATED_GAP_MS = 10_000
 /**
  * A local etcd member that reported having no leader is assumed to still have none for this long if it stops answering.
  * Such gaps are normal, because k3s exits and etcd answers slowly while there is no quorum.
  */
-export const DATASTORE_SILENT_MS = 30_000
-/** How long `muster run` waits for the servers' approval before it is told which servers have not approved. */
+export const DATASTORE_GAP_MAX_MS = 30_000
+/** How long `muster run` waits for approval before the daemon reports which servers have not approved. */
 export const GUARDED_COMMAND_ASK_MS = 6_000
 /** The disruption lock is released if `muster run` leaves it unused for this long, which allows for a slow start. */
 export const GUARDED_COMMAND_ABANDONED_MS = 15_000
-/** A queued guarded command is dropped if it stops polling for this long. It normally polls every second. */
+/** A `muster run` command loses its place in the queue if it does not poll for this long. It polls every second. */
 export const GUARDED_COMMAND_FRESH_MS = 4_000
 /** An unreachable lock holder is reported once it has held the lock this long. Most reboots take less time. */
-export const HOLDER_SILENT_MS = 2 * 60_000
+export const HOLDER_UNREACHABLE_MS = 2 * 60_000
 /** How long an agent waits for a server to send the secret for joining Kubernetes, before it asks another server. */
 export const SECRET_RETRY_MS = 1_000
 /** How often problems are evaluated, so that the status can show when each one began. */
@@ -288,14 +296,14 @@ export const MEMBERSHIP_MS = 500
  * A server discards its counters of peer downtime if it could not observe the peers for this long. The counters survive
  * a reboot or update, which takes less time.
  */
-export const SILENCE_GAP_MAX_MS = 10 * 60_000
+export const DOWNTIME_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const DOWNTIME_SAVE_MS = 60_000
 /** A server's removal is cancelled if it would have broken the quorum for this long, which outlasts a reboot. */
 export const REMOVAL_UNSAFE_MS = 120_000
 /** The wait before an unreachable server is replaced grows by this factor whenever a replaced server comes back. */
 export const REPLACE_BACKOFF_FACTOR = 4
-/** The upper limit of the backoff for replacing a server. It covers a weekend. */
+/** The longest delay to which backoff can extend the replacement of an unreachable server. It covers a weekend. */
 export const REPLACE_BACKOFF_MAX_MS = 72 * 60 * 60_000
 /**
  * After promoting an agent to server, the leader delays removals and rollouts for up to this long, so that a second
@@ -329,7 +337,7 @@ export const CONTENT_STALL_MS = 15_000
 /** The default interval between volume backups. A shorter one would lose less data, but pause apps more often. */
 export const VOLUME_BACKUPS_MS = 3_600_000
 
-/** How long a machine may be unreachable before failover, by default: two missed heartbeats, or one for an agent. */
+/** The default time before an unreachable machine's pods fail over. Servers miss two heartbeats by then, agents one. */
 export const FAILOVER_AFTER_MS = 6_000
 /** The upper limit of `failover_after`. After about six minutes, Kubernetes moves the pods by itself. */
 export const FAILOVER_AFTER_MAX_MS = 5 * 60_000

@@ -36,11 +36,11 @@ export type TokenIssue = 'not-a-token' | 'checksum' | 'truncated' | 'version' | 
 
 export class TokenError extends HintedError {
   override readonly name = 'TokenError'
-  readonly fault: TokenIssue
+  readonly issue: TokenIssue
 
-  constructor(fault: TokenIssue, message: string, hint: string) {
+  constructor(issue: TokenIssue, message: string, hint: string) {
     super('MUSTER_E_TOKEN', message, hint)
-    this.fault = fault
+    this.issue = issue
   }
 }
 
@@ -186,7 +186,7 @@ export const backupKey = ({ secret }: Token, salt: Uint8Array): Secret<Uint8Arra
 export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Array =>
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
-/** Derives an opaque name under which the rendezvous server knows this network, or the node `seat` if it is given. */
+/** Derives an opaque name for this network at the rendezvous server, or for one node if `seat` has a node ID. */
 export const tableName = ({ secret, network }: Token, seat: NodeId | null): string =>
   bytesToHex(
     hkdf(

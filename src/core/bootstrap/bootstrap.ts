@@ -66,8 +66,8 @@ export interface BootstrapState {
   /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]
   /**
-   * Whether this daemon process accepted the proposal for a new cluster. If so, the node cannot have signed anything in
-   * that cluster before, and can skip the check for an outdated disk (recall.ts).
+   * Whether this node accepted the proposal to form the cluster since the daemon last started. If so, its disk cannot
+   * be an old copy that lacks votes in that cluster, so the startup check for such a copy (recall.ts) is skipped.
    */
   hasAccepted: boolean
 }
@@ -103,7 +103,7 @@ export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
 export function tickBootstrap(step: Step): void {
   const { state, now } = step
   const { founding } = state
-  // Stop proposing as soon as a cluster is agreed, even if node.ts has not yet entered that cluster.
+  // Once the nodes have agreed on a genesis, abandon this node's own attempt to form a cluster.
   if (state.durable.genesis !== null) {
     founding.candidacy = null
     return
@@ -121,7 +121,10 @@ export function tickBootstrap(step: Step): void {
   if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
-/** Bootstrap waits `settleMs` after each new machine appears, but with a quorum at most this many times as long. */
+/**
+ * Each newly found machine delays bootstrap by `settleMs`. Once there is a quorum, the total delay is limited to this
+ * multiple of `settleMs`.
+ */
 const SETTLE_TIMES = 6
 
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
@@ -133,13 +136,14 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
     founding.readySince = null
     return null
   }
-  // With `expect: 1` a machine still waits, because it may not have discovered an existing cluster yet.
+  // A cluster of one machine is not formed at once, because the machine may still discover an existing cluster.
   const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
   // The wait for late machines is limited, because anyone with the token can keep creating new identities.
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
-  // After another candidate times out, each node waits a different time again, so that they do not all compete.
+  // If another node is trying to form the cluster, wait for that attempt to time out. Each node then adds a different
+  // delay, or all nodes would start their own attempts at the same moment.
   const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + CANDIDATE_TIMEOUT_MS
   const rankedAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
@@ -275,8 +279,9 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 }
 
 /**
- * Whether to delay a Paxos promise until latencies are measured, because the promise states whether this machine is
- * close enough to the others to be a server. The delay is limited, counted from when the proposer connected.
+ * Whether to delay the reply to a node that proposes a new cluster, because latencies are still being measured. The
+ * reply says whether this machine is near enough to be a server. The delay ends at most LATENCY_MEASURED_MS after the
+ * proposer connected.
  */
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
@@ -313,7 +318,8 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
     const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect)
     if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
-    // The peer's term is too far behind, so raise it in steps of at most TERM_JUMP_MAX.
+    // The peer rejected this Paxos term for being more than TERM_JUMP_MAX above its own. Send it an intermediate term,
+    // so that it catches up in several steps.
     const reachable = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
     send(step, from, { kind: 'prepare', term: reachable, expect: state.settings.expect })
   }
@@ -323,7 +329,7 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
   const { state, now } = step
   const { founding } = state.durable
   if (blockingTerm > candidacy.term) {
-    // Another node is a candidate in the higher term. Give that node time to finish.
+    // Another node is trying to form the cluster in a higher Paxos term. Withdraw, so that its attempt can finish.
     state.founding.candidacy = null
     state.founding.othersAt = now
   } else {
@@ -415,7 +421,8 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
   const held = founding.accepted
   const again = held !== null && held.layers.at(-1)?.term === message.term
   if (again) {
-    // Accept only one cluster proposal per term (rule 2). A retransmitted proposal gets the same answer.
+    // Accept only one cluster proposal per term (rule 2 of docs/protocol.md). A retransmitted proposal gets the same
+    // answer.
     if (genesisIdOf(step.crypto, held.genesis) !== id) {
       refuse(step, from, 'propose', 'a second genesis in one term')
       return

@@ -26,8 +26,8 @@ export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: No
 }
 
 /**
- * Returns the lowest term that a candidate must exceed to reach a quorum, which usually ignores a malicious peer's
- * inflated term. Returns null if the nodes that have not rejected the candidate already form a quorum.
+ * Returns the Paxos term that a rejected proposer must exceed to win a quorum, or null if the nodes that did not reject
+ * it are a quorum. The lowest sufficient term is chosen, so that a malicious peer usually cannot force a huge term.
  */
 export function termToExceed(
   founders: readonly NodeId[],

@@ -19,9 +19,7 @@ export interface JoiningState {
   refused: string
   /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
   readonly proven: Map<Digest, CertifiedGenesis>
-  /**
-   * The IDs of clusters that peers advertise but have not proven, each with the time until which it delays bootstrap.
-   */
+  /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
   readonly claimed: Map<Digest, Millis>
   trusted: number
   /** When this node first saw a machine that has datastore files but belongs to no cluster. */
@@ -69,7 +67,8 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node without a cluster asks again about a cluster that it once refused, because the reason may have gone away.
+  // A node that is free to join requests the peer's genesis even if it has rejected that genesis before, because the
+  // reason for the rejection may have been fixed.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -103,7 +102,8 @@ export function handleGenesisShare(
   const named = genesisIdOf(crypto, certified.genesis)
   if (named === state.genesisId) return
   const mayJoin = state.genesisId === null && state.blocked === null
-  // Verifying hundreds of signatures is expensive, so skip a cluster that this node cannot join and no peer advertised.
+  // Verifying a genesis can mean checking hundreds of signatures. Do so only if this node may join that cluster, or
+  // needs to confirm a peer's claim that the cluster exists.
   if (!mayJoin && !joining.claimed.has(named)) return
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {
@@ -127,6 +127,7 @@ function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): str
   const { state, now } = step
   const { pin, expect } = state.settings
   if (pin !== null) return pin === id ? null : 'the token is pinned to another cluster'
-  if (genesis.expect !== expect) return `it expects ${genesis.expect} machines, this node ${expect}`
+  if (genesis.expect !== expect)
+    return `it expects ${genesis.expect} machine${genesis.expect === 1 ? '' : 's'}, this node ${expect}`
   return visibleGeneses(state, now).some((other) => other !== id) ? 'two clusters are in sight' : null
 }

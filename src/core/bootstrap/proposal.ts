@@ -1,4 +1,7 @@
-/** Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1). */
+/**
+ * Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1 of
+ * docs/protocol.md).
+ */
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'

@@ -9,8 +9,8 @@ import { isDataSeen, isSeen } from './joining.ts'
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
- * Whether a problem prevents bootstrap. Address ranges are hard to change later, and a port conflict or an existing
- * Kubernetes on one server would block all others. Other problems, such as a missing binary, can be fixed later.
+ * Whether a problem must be fixed before the cluster forms. Overlapping address ranges are hard to change later. A port
+ * conflict or an existing Kubernetes on one server would block the other servers.
  */
 export const blocksBootstrap = (code: string): boolean =>
   code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'

@@ -29,7 +29,7 @@ import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { leaderSilentAfterMs } from './heartbeat-timing.ts'
+import { leaderTimeoutMs } from './heartbeat-timing.ts'
 import { voteStatement } from './leader-record.ts'
 import { isRecalling, keepVote, noteSigned } from './recall.ts'
 import {
@@ -70,9 +70,9 @@ export function tickElection(step: Step): void {
 function leaderLostAt(state: NodeState): Millis {
   const { leader, role, heardLeader, askedLeader } = state.replication
   if (leader === null) return NEVER
-  const silent = heardLeader + leaderSilentAfterMs(state)
-  if (role !== 'idle' || state.blocked !== null) return millis(silent)
-  return askedLeader === null ? NEVER : millis(Math.max(silent, askedLeader + LEADERLESS_ELECTION_MIN_MS))
+  const timeoutAt = heardLeader + leaderTimeoutMs(state)
+  if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
+  return askedLeader === null ? NEVER : millis(Math.max(timeoutAt, askedLeader + LEADERLESS_ELECTION_MIN_MS))
 }
 
 function loseLeader(step: Step): void {
@@ -82,13 +82,13 @@ function loseLeader(step: Step): void {
   becomeLeaderless(step, replication.leaderTerm)
 }
 
-/** Forgets the current leader when a committed entry shows a later term, so that the new leader is accepted. */
+/** Forgets the current leader if a committed log entry has a later Raft term, which proves that it was replaced. */
 export function leaveTermBehind(step: Step, proven: Term): void {
   const { replication } = step.state
   if (proven <= replication.leaderTerm) return
   loseLeader(step)
   becomeLeaderless(step, proven)
-  // Send a heartbeat immediately, which is how an agent finds the new leader.
+  // Send a heartbeat now, because an agent learns who the new leader is from a server's reply to its heartbeat.
   step.state.heartbeats.nextAt = step.now
 }
 
@@ -100,9 +100,9 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // Reset the agent's leader timeout to leave just enough time to reconnect. Agents hear from the leader only every few
-  // seconds, so the timeout could otherwise expire at once.
-  const timeoutMs = leaderSilentAfterMs(state)
+  // This agent has lost its connection to the leader. Set its leader timeout to expire in LEADER_RECONNECT_MS.
+  // Otherwise the timeout, which counts from the leader's last message, could expire before the agent can reconnect.
+  const timeoutMs = leaderTimeoutMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = soon
@@ -153,7 +153,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   const isGranted =
     !hearsLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
-    // Grant one vote per term (rule 2). The same candidate may ask again.
+    // Grant one vote per term (rule 2 of docs/protocol.md). The same candidate may ask again.
     (message.pre || voting.vote === null || voting.vote === from)
   if (!isGranted) {
     refuseVote(step, from, message.pre)
@@ -179,8 +179,8 @@ export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
 }
 
 /**
- * Sends a vote rejection with this node's term. A leader with a lower term gets this message too, because this node can
- * neither follow nor replace that leader until the leader learns of the higher term and steps down.
+ * Rejects a vote request, and includes this node's Raft term. The same message is sent to a leader with an outdated
+ * term, so that the leader steps down.
  */
 export function refuseVote(step: Step, to: NodeId, pre = false): void {
   const { state } = step
@@ -234,9 +234,9 @@ export function checkQuorum(step: Step): void {
   const { acked, leadership } = state.replication
   if (leadership === null || step.isBehind) return
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
-  const isSilent = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
-  const silent = votersOf(state).filter((id) => id !== state.id && isSilent(id))
-  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(silent)) === 'lost')
+  const isUnreachable = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
+  const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
+  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost')
     stepDown(step, 'no majority answers')
 }
 
@@ -273,7 +273,10 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
     return id === state.id || (at !== undefined && now - at < LEADER_QUORUM_MS)
   })
 
-/** Returns the quorum shortfall that removing this voter would cause (rule 6), or null if removal is safe. */
+/**
+ * Checks that a quorum remains if this voter is removed (rule 6 of docs/protocol.md). Returns null if so, or else what
+ * is missing.
+ */
 export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
   const living = livingVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => living.includes(voter))

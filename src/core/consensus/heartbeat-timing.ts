@@ -1,14 +1,14 @@
 /** Computes heartbeat intervals and liveness timeouts. Both grow in large clusters to limit the leader's load. */
 import type { NodeId } from '../base/ids.ts'
 import {
-  CONNECTED_SILENT_MS,
+  CONNECTED_TIMEOUT_MS,
   FACTS_REPEAT_MS,
   FULL_RATE_HEARTBEATS_MAX,
   IDLE_MEMBER_HEARTBEAT_MS,
-  LARGE_CLUSTER_SILENT_MS,
+  LARGE_CLUSTER_TIMEOUT_MS,
   LEADER_QUORUM_MS,
   MEMBER_HEARTBEAT_MS,
-  SILENT_MS,
+  UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
 import { isLargeCluster, planOf, votersOf } from './voters.ts'
@@ -20,12 +20,13 @@ export function memberHeartbeatMs(state: NodeState): number {
 }
 
 /**
- * Whether the machine is test-booting a new OS image. Heartbeats are faster then, in case the image breaks networking.
+ * Whether the machine is test-booting a new OS image. It then sends heartbeats more often, to notice sooner if the
+ * image has broken its network.
  */
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // An agent that is being promoted to server already takes part in elections, so it sends heartbeats more often.
+  // Use the shorter heartbeat interval if this agent is being promoted to server and already takes part in elections.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS
@@ -33,11 +34,11 @@ export function agentHeartbeatMs(state: NodeState): number {
 }
 
 /** Returns a peer's liveness timeout. It is short for a disconnected peer, because a live one would reconnect. */
-export function silentAfterMs(state: NodeState, id: NodeId): number {
+export function peerTimeoutMs(state: NodeState, id: NodeId): number {
   const plan = planOf(state)
-  if (plan === null || !state.links.has(id)) return SILENT_MS
+  if (plan === null || !state.links.has(id)) return UNREACHABLE_AFTER_MS
   const isScaled = isLargeCluster(plan) && !votersOf(state).includes(id)
-  return isScaled ? Math.max(LARGE_CLUSTER_SILENT_MS, 2 * memberHeartbeatMs(state)) : CONNECTED_SILENT_MS
+  return isScaled ? Math.max(LARGE_CLUSTER_TIMEOUT_MS, 2 * memberHeartbeatMs(state)) : CONNECTED_TIMEOUT_MS
 }
 
 export const factsStaleAfterMs = (state: NodeState): number =>
@@ -47,7 +48,7 @@ export const factsStaleAfterMs = (state: NodeState): number =>
  * Returns how long this node waits without a message before it considers the leader lost. Agents in large clusters wait
  * longer, because they send heartbeats less often and the leader only replies to those.
  */
-export function leaderSilentAfterMs(state: NodeState): number {
+export function leaderTimeoutMs(state: NodeState): number {
   const isAgent = state.replication.role === 'idle'
   return isAgent && !isOnTrial(state)
     ? Math.max(LEADER_QUORUM_MS, 2 * memberHeartbeatMs(state))

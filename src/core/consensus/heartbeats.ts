@@ -20,7 +20,7 @@ import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen 
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
-import { agentHeartbeatMs, factsStaleAfterMs, silentAfterMs } from './heartbeat-timing.ts'
+import { agentHeartbeatMs, factsStaleAfterMs, peerTimeoutMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
 import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
 
@@ -51,7 +51,7 @@ export interface HeartbeatState {
   readonly backBy: Map<NodeId, Millis>
   /** Leader only: the plan index that each node last reported. */
   readonly indexes: Map<NodeId, number>
-  /** Leader only: which version of the leader's summary of all members each node has received. */
+  /** Leader only: the version of the member status table that each node has received. */
   readonly seen: Map<NodeId, number>
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
@@ -59,7 +59,9 @@ export interface HeartbeatState {
   sentFactsAt: Millis
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
-  /** The urgent part of the status as last sent. A change triggers an immediate heartbeat. */
+  /**
+   * The last sent values of the status fields that the leader needs urgently. A change triggers a heartbeat at once.
+   */
   sentNews: string
   askNext: number
   /** Voters only: the last heartbeat received from the leader. */
@@ -109,14 +111,17 @@ const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
   if (!isLeader(state) && state.links.has(id)) return true
   const heard = state.heard.get(id)
   if (heard === undefined) return false
-  return now - heard < silentAfterMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
+  return now - heard < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
 }
 
 /** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
-/** Whether a node sends messages but no heartbeats, which means that it is blocked or was removed. */
+/**
+ * Whether a node's last status report is outdated: the node still sends messages, but has stopped sending the
+ * heartbeats that carry its status. This happens when a node learns that it was removed.
+ */
 function hasStaleFacts(state: NodeState, id: NodeId): boolean {
   const { replication, heartbeats, heard } = state
   const { leadership } = replication
@@ -167,8 +172,8 @@ export function tickHeartbeats(step: Step, own: OwnFacts): void {
   if (certifiedOf(state) === null || state.blocked !== null) return
   const { leadership } = state.replication
   if (leadership !== null) {
-    // Delay the heartbeat while incoming messages are queued, because they may show that more nodes are alive. A new
-    // leader's first heartbeat is never delayed.
+    // The leader's heartbeat lists the live nodes. Delay it while received messages are unprocessed, or their senders
+    // could be listed as unreachable. A new leader's first heartbeat is never delayed.
     const isNew = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNew)) return
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
@@ -461,7 +466,8 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   const { state } = step
   const { leader, leaderTerm, role } = state.replication
   if (message.leader !== 'me') {
-    // Another server named the leader. Contact that leader, but do not assume that it is alive.
+    // The reply comes from a server that is not the leader. If it names a leader, contact that node, but do not follow
+    // it until it answers, because it may have failed.
     const mayHelp = isOwnGeneration(state, message.era) && leader === null && role === 'idle'
     if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
     return

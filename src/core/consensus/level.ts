@@ -1,6 +1,7 @@
 /**
- * Chooses the data format level of a new cluster: the highest that all initial members support (rule 16). A cluster
- * always forms at the lowest level, and its first log entry sets the chosen level. Only an operator can raise it later.
+ * Chooses the data format level of a new cluster: the highest that all initial members support (rule 16 of
+ * docs/protocol.md). A cluster always forms at the lowest level, and its first log entry sets the chosen level. Only an
+ * operator can raise it later.
  */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
@@ -17,38 +18,38 @@ import type { Leadership } from './roles.ts'
 const UNKNOWN_FOUNDER_WAIT_MS = 60_000
 
 /** The highest format level that each initial member of the cluster supported during bootstrap. */
-export const founderLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
-export type FounderLevels = z.infer<typeof founderLevelsSchema>
+export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
+export type BootstrapLevels = z.infer<typeof bootstrapLevelsSchema>
 
 const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
-  recordOf(state, id)?.rules ?? state.founderLevels.get(id)
+  recordOf(state, id)?.rules ?? state.bootstrapLevels.get(id)
 
 /**
  * Keeps the format levels of the initial members (founders) on disk, from this machine's first Paxos promise until the
  * first log entry. Gossip records are kept only in memory, so after a power cut the leader would otherwise not know the
  * level of a founder that is still off.
  */
-export function storeFounderLevels({ state, effects }: Step): void {
+export function storeBootstrapLevels({ state, effects }: Step): void {
   const { founding, genesis, certified } = state.durable
   if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
   const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
   if (!mayLead) return
-  // Until the cluster has formed, any known machine may become one of its initial members.
+  // Before the genesis is agreed, the initial members are unknown, so save the format level of every known machine.
   const founders =
     genesis?.genesis.members.map(({ id }) => id) ??
-    [...new Set([...state.founderLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
-  if (founders.every((id) => levelOfFounder(state, id) === state.founderLevels.get(id))) return
-  const levels = founders.flatMap((id): FounderLevels => {
+    [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
+  if (founders.every((id) => levelOfFounder(state, id) === state.bootstrapLevels.get(id))) return
+  const levels = founders.flatMap((id): BootstrapLevels => {
     const level = levelOfFounder(state, id)
     return level === undefined ? [] : [[id, level]]
   })
-  state.founderLevels = new Map(levels)
-  effects.push({ kind: 'founder-levels', levels })
+  state.bootstrapLevels = new Map(levels)
+  effects.push({ kind: 'bootstrap-levels', levels })
 }
 
 /**
- * Queues the format level for the cluster's first log entry. `leadership.isFirst` stays true while the leader waits to
- * learn an initial member's level.
+ * Proposes a new cluster's format level: the highest that all initial members support. If a member's level is unknown,
+ * waits for up to UNKNOWN_FOUNDER_WAIT_MS and then keeps the lowest level.
  */
 export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
   const { state, now } = step
@@ -62,12 +63,13 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   leadership.isFirst = false
   const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
-  // Collect the configured settings that the cluster's initial state could not store, because it uses the oldest
-  // format.
+  // The genesis always uses the oldest format level. Collect the configured settings that it could not store, so that
+  // the first log entry can add them.
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )
-  // Set the format level before admitting any node, because a new node's release may be too old for that level.
+  // Put the format level change ahead of any queued join requests. Otherwise a node could be admitted whose muster
+  // release is too old for that level.
   leadership.queue.unshift({
     kind: 'level',
     level,

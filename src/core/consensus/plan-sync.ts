@@ -1,6 +1,6 @@
 /**
  * Distributes committed versions of the cluster state (the plan). A node acts only on a committed version, and never
- * goes back to an earlier one (rule 3).
+ * goes back to an earlier one (rule 3 of docs/protocol.md).
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -80,8 +80,9 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // This node's disk is an outdated copy, so it does not adopt the new cluster state. It still keeps the signatures,
-    // because other servers ask for them to check whether their own disks are outdated.
+    // This node's disk was restored from an old copy, so the node must not act on the received plan. It still records
+    // who signed the plan, because a restarting server asks its peers for that to detect the same problem with its own
+    // disk.
     keepSignatures(step, certified)
     return
   }
@@ -93,8 +94,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
     return
   }
   adoptCertified(step, certified)
-  // Announce the new cluster state by gossip only if peers may not get it from the leader soon: when this node got it
-  // from a node other than the leader, or when heartbeats are infrequent.
+  // Peers normally learn of a new plan from the leader. Also announce the plan by gossip if it came from another node,
+  // since the leader may be unreachable, or if the cluster is so large that heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS)
     announce(step, GOSSIP_FANOUT)
 }

@@ -22,7 +22,10 @@ export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
 export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 
 export interface RecallState {
-  /** The voting state that was on disk at startup. Null once this process has signed anything. */
+  /**
+   * The last vote and log entry on disk at startup. If a peer has a newer signature from this node, the disk is an old
+   * copy. Null once this daemon process has signed anything.
+   */
   remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
   /** Whether this server has started to check that its disk was not restored from an old copy. */
   began: boolean
@@ -33,7 +36,7 @@ export interface RecallState {
   until: Millis | null
   askAt: Millis
   readonly told: Set<NodeId>
-  /** The latest entry signed by each other voter, which that voter asks for when it restarts. */
+  /** The last log entry that each other server signed. A restarted server requests it to detect an outdated disk. */
   readonly entries: Map<NodeId, SignedEntry>
   readonly votes: Map<NodeId, SignedVote>
 }

@@ -22,7 +22,8 @@ export function blockIfRemoved(step: Step): void {
   }
   if (left === undefined || state.blocked?.code === 'node.revoked') return
   if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
-  // A node does not rejoin automatically if its disk was copied or restored, or if `muster recover` dropped it.
+  // A removed node rejoins automatically only if it has no other blocking problem, such as a cloned disk, and was not
+  // removed by or before the last `muster recover`.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
   admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
   state.blocked = blockedAs(state, left)

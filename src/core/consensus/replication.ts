@@ -85,7 +85,7 @@ export function tickReplication(step: Step): void {
     return
   }
   tickElection(step)
-  // Append any queued changes now, because a cluster's only voter may just have elected itself leader.
+  // A single server wins its election immediately, so it may now be the leader and able to append queued plan changes.
   appendNext(step)
 }
 
@@ -170,15 +170,15 @@ function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
 }
 
 /**
- * When a second voter is added, it signs the change before the leader does. Otherwise, if the new voter failed, the
- * leader would be bound to a quorum of two that it could never reach.
+ * Whether the entry grows the cluster from one voter to two. The new voter must then sign before the leader does. Once
+ * the leader has signed, every commit needs both voters, so a failed new voter would block the cluster.
  */
 const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolean =>
   certified.plan.voters.length === 1 && plan.voters.length === 2
 
 /**
- * Withdraws the promotion of a second server if that server has not signed it in time. Withdrawing is safe, because the
- * leader signs such an entry last.
+ * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_MS. The entry
+ * cannot have been committed, because the leader signs it only after the new server.
  */
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
   const { pending } = leadership
@@ -207,7 +207,9 @@ function isBatching({ state, now }: Step, { queue, admitAt }: Leadership): boole
   return plan !== null && isLargeCluster(plan) && now < admitAt && queue.every(({ kind }) => kind === 'admit')
 }
 
-/** Persists and signs an entry. A voter must never sign two entries at the same position (rule 2). */
+/**
+ * Persists and signs an entry. A voter must never sign two entries at the same position (rule 2 of docs/protocol.md).
+ */
 function acceptEntry(step: Step, entry: PlanEntry): Uint8Array {
   const { state, crypto } = step
   noteSigned(state)
@@ -272,7 +274,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // This entry promotes this agent to a voter, so Raft's term check, which agents skip, must run now.
+  // This log entry promotes this agent to a voter. Before signing, apply Raft's term rules, which agents normally skip.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)

@@ -42,7 +42,7 @@ export interface Leadership {
   queue: Cause['what'][]
   pending: PendingEntry | null
   /**
-   * The index of the last entry that the leader withdrew. It is never reused, because a peer may have signed the entry.
+   * The index of the last log entry that the leader withdrew. A peer may have signed it, so the index is not reused.
    */
   withdrawnIndex: number
   /** The signed history of voter changes, which proves who was entitled to elect this leader. */
@@ -51,7 +51,7 @@ export interface Leadership {
   publishAt: Millis
   /** The earliest time at which a large cluster admits the next batch of nodes. */
   admitAt: Millis
-  /** True in a new cluster until the leader has chosen the data format level for the first log entry (level.ts). */
+  /** True while the leader of a newly formed cluster has yet to choose the cluster's format level (level.ts). */
   isFirst: boolean
 }
 
@@ -126,14 +126,16 @@ export function becomeLeaderless(step: Step, leaderTerm: Term): void {
 
 export function becomePreCandidate(step: Step): void {
   const { id, replication } = step.state
-  // Keep the known leader during the pre-vote, because it may still be alive.
+  // A Raft pre-vote only tests whether an election could succeed, so keep the current leader, which may be alive.
   const { leader, leaderTerm } = replication
   become(step, { role: 'pre-candidate', leader, leaderTerm, leadership: null })
   replication.votes.clear()
   replication.votes.set(id, new Uint8Array())
 }
 
-/** Starts an election. The node persists its own vote before it requests votes from others (rule 2). */
+/**
+ * Starts an election. The node persists its own vote before it requests votes from others (rule 2 of docs/protocol.md).
+ */
 export function becomeCandidate(step: Step, era: Digest, asked: Term): void {
   const { state, crypto } = step
   const { replication } = state
@@ -164,7 +166,8 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()
-  // Count the nodes that voted for this leader as alive, for the quorum checks before removals and reboots (rule 6).
+  // Count the nodes that voted for this leader as alive, for the quorum checks before removals and reboots (rule 6 of
+  // docs/protocol.md).
   for (const id of replication.votes.keys()) replication.acked.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
@@ -180,9 +183,10 @@ export function enterTerm(step: Step, entered: Term): void {
   const { replication } = state
   persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })
   if (replication.leadership !== null) stepDown(step, 'a higher term')
-  // An agent keeps following the current leader, even if that leader's term is lower than its own.
+  // An agent (role `idle`) only records the new term, and keeps following its current leader.
   if (replication.role === 'idle') return
-  // Keep the known leader if it belongs to the new term, which can happen just after this server has started.
+  // Forget the leader only if it was elected in an earlier term. A server that has just started may already know the
+  // leader of the term that it is entering.
   const { leader, leaderTerm, electionAt } = replication
   becomeFollower(step, { leader: leaderTerm < entered ? null : leader, leaderTerm }, electionAt)
 }

@@ -90,12 +90,14 @@ function mayClaim(step: Step, from: NodeId, message: TermMessage): boolean {
       // this agent to a voter, and may then need its vote for a majority.
       return isVoter && state.blocked === null && !isRecalling(state)
     case 'poll.answer': {
-      // Also accept replies from a node that is still being promoted to voter, because they may carry a higher term.
+      // Also accept the reply of a node whose promotion to voter is not committed yet. The reply may carry a higher
+      // Raft term, in which case this leader must step down.
       const pending = state.replication.leadership?.pending
       return isVoter || (pending != null && everyVoter(pending.config).includes(from))
     }
     default:
-      // Fetch any newer cluster state first, because it may show that the sender has become a voter.
+      // Request the sender's plan if it is newer. The sender may be a new server that this node's plan does not list
+      // yet, and whose messages would otherwise keep being rejected.
       if (message.kind !== 'offer') pullNewer(step, from, message.planIndex)
       if (state.blocked !== null) return false
       if (!isVoter) refuse(step, from, 'lead', 'not a voter')

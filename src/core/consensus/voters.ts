@@ -32,8 +32,8 @@ export const isLeader = (state: NodeState): boolean => state.replication.leaders
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
 
 /**
- * Whether this node may reconfigure its local services. A node that is blocked from the cluster may not, unless it was
- * removed or its disk is outdated, because its services must then be stopped.
+ * Whether muster may reconfigure this machine's services. It leaves them untouched while the node is blocked from the
+ * cluster. The exceptions are a removed node and a node with an outdated disk, whose services must be stopped.
  */
 export const mayGiveHostOrders = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
@@ -66,7 +66,8 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
   const { certified, voting } = state.durable
-  // Prefer the uncommitted entry. It is always the newer one, because a commit clears any entry that it supersedes.
+  // `accepted` is the uncommitted log entry, and `certified` the last committed one. `accepted` is newer whenever it
+  // exists, because it is cleared when a commit supersedes it.
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 

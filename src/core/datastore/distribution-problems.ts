@@ -34,7 +34,7 @@ export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): Nod
   const isEmbedded = plan.settings.k3s?.external !== true
   if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_MS) return []
   const health = datastoreHealth(state, plan)
-  // A healthy datastore has a quorum, even if the plan's member list is out of date.
+  // If etcd reports that it is healthy, it has a quorum. Do not count the plan's members then, which may be outdated.
   if (health?.healthy === true) return []
   const down = members.filter((id) => {
     const reported = health?.members.find(({ name }) => name === nameOf(plan, id))
@@ -48,10 +48,12 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   const { members } = plan.datastore
   const down = missingForQuorum(state, plan, now)
   const needed = majorityOf(members.length)
-  // While etcd elects a leader, none of its members is healthy.
+  // All etcd members report as unhealthy during an election. If a majority of the machines is up, allow time for an
+  // election before reporting a lost quorum.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
   if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
-  // Leave this machine out of the list if its own etcd member responds, because it is then only missing a quorum.
+  // Without a quorum, even a running etcd member reports as unhealthy. Do not name this machine among the failed ones
+  // if its own member responds.
   const others = down.filter((id) => id !== state.id || !state.distribution.voter)
   const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'
@@ -59,7 +61,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
     {
       code: 'datastore-lost',
       severity: 'error',
-      message: `the datastore has no quorum: ${needed} of its ${members.length} members are needed, but ${names.join(', ')} ${are} not answer`,
+      message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${needed} of its ${members.length} members are`} needed, but ${names.join(', ')} ${are} not answer`,
       hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]

@@ -89,11 +89,13 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
   const forHost = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
+  const checksNodes = isLeader(state) && action === 'run' && common.epoch > common.made
   return {
     kind: plan.settings.distribution,
     ...common,
     ...(joining === null ? {} : { members: common.members.filter(({ id }) => joining.through.includes(id)) }),
     gone,
+    ...(checksNodes && { machines: plan.members.map(({ name }) => name) }),
     ...(isServing ? {} : { clusterId }),
     role: isServing ? 'server' : 'agent',
     action: isServing ? action : mayRun ? 'run' : 'stop',
@@ -149,7 +151,7 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
  */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // Data on disk with the newest settings also counts as joined, because `voter` is briefly false during a restart.
+  // `voter` is briefly false during a restart, so a server with data and the newest settings also counts as joined.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }

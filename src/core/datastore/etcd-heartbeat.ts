@@ -33,8 +33,8 @@ const changeDelayMs = ({ datastore }: Plan, isSlower: boolean): number =>
   datastore.clusterId === null ? 0 : isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
 
 /**
- * Returns the etcd heartbeat interval that suits the measured latencies. While a server's measurements are missing, the
- * result is either a longer interval or null.
+ * Returns the etcd heartbeat interval that suits the latencies between servers, or null to change nothing. The interval
+ * is shortened only if every server has reported, because a missing server may be the most distant one.
  */
 function desiredHeartbeatMs(step: Step, plan: Plan, current: number): number | null {
   const { state, now } = step

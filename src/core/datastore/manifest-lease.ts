@@ -1,7 +1,7 @@
 /**
- * Decides when a server exposes manifests to k3s or k0s (rule 13). Both reapply the files on disk at any time, and
- * delete objects that are missing from them. A server therefore exposes manifests only under a lease, which the
- * leader's heartbeats renew while the server's plan is current.
+ * Decides when a server exposes manifests to k3s or k0s (rule 13 of docs/protocol.md). Both reapply the files on disk
+ * at any time, and delete objects that are missing from them. A server therefore exposes manifests only under a lease,
+ * which the leader's heartbeats renew while the server's plan is current.
  *
  * An old version is never applied after a newer one. A server withdraws a manifest as soon as its plan has a new
  * version. It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_MS. By then the
@@ -22,12 +22,12 @@ import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
 
 interface Lease {
-  /** Since when the lease has been held without interruption. */
+  /** Since when this server has continuously held the lease that allows it to apply manifests. */
   readonly since: Millis
   renewedAt: Millis
-  /** When this server first saw each manifest during the current lease, and at which index of the cluster state. */
+  /** The manifests to apply, each with the time and plan index at which this server first saw it under this lease. */
   seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
-  /** The plan's manifest list from which `seen` was last computed. */
+  /** The plan's manifest list when it was last processed. It is kept to detect changes. */
   planned: readonly Manifest[] | undefined
 }
 
@@ -44,7 +44,10 @@ export const startManifests = (now: Millis): ManifestState => ({
   orderedUntil: now,
 })
 
-/** Lease renewals reach the host layer at most this often, because the leader's own lease is renewed on every event. */
+/**
+ * The minimum interval at which the manifest reconciler is told that its lease was extended. The leader extends its own
+ * lease on every input event, which would otherwise cause as many updates.
+ */
 const RENEWAL_MIN_MS = 1_000
 
 export function tickManifests(step: Step): void {
@@ -55,8 +58,8 @@ export function tickManifests(step: Step): void {
   if (!isKubernetes(kind)) return
   const { manifests: own } = state
   own.lease = renewed(step, certified)
-  // Use the lease only once heartbeats have renewed it for a while, because a stalled connection can deliver a burst of
-  // outdated heartbeats.
+  // Apply manifests only after the leader's heartbeats have arrived for MANIFEST_STEADY_MS. A stalled connection can
+  // deliver a burst of old heartbeats, which would make outdated manifests look current.
   const lease =
     own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
   const due = lease === null ? [] : dueNames(step, lease)
@@ -97,7 +100,7 @@ function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
   return lease
 }
 
-/** Whether this server may apply manifests. It must be a datastore member, so no server may during a restore. */
+/** Whether this server may apply manifests. Only datastore members may, and there are none during a restore. */
 const mayApply = (state: NodeState, plan: Plan): boolean =>
   plan.datastore.members.includes(state.id) &&
   !isDistributionHeldBack(state, plan) &&

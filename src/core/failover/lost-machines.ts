@@ -1,6 +1,6 @@
 /**
- * Finds the machines to mark as failed in Kubernetes (rule 14). Without this, Kubernetes takes one minute to notice a
- * dead node, and six to move its pods.
+ * Finds the machines to mark as failed in Kubernetes (rule 14 of docs/protocol.md). Without this, Kubernetes takes one
+ * minute to notice a dead node, and six to move its pods.
  *
  *     unreachable for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
  *
@@ -20,11 +20,11 @@ import {
   PROBE_VALID_MS,
   PROBED_MAX,
 } from '../base/timing.ts'
-import { silentAfterMs } from '../consensus/heartbeat-timing.ts'
+import { peerTimeoutMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLargeCluster, isLeader, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { silentMs } from '../membership/silence.ts'
+import { downtimeMs } from '../membership/downtime.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { MeshFacts } from '../plan/orders.ts'
@@ -41,13 +41,14 @@ interface Suspect {
 
 export interface FailoverState {
   /**
-   * The previous leader. Its downtime counts from before the election, because this node was getting its heartbeats.
+   * The previous leader. This node received its heartbeats, and so can count its downtime from before the election. For
+   * other machines, a new leader starts counting at the election.
    */
   formerLeader: NodeId | null
-  /** When the mesh's path to a peer stopped being direct. */
+  /** For each peer, when the mesh lost its direct (not relayed) WireGuard connection to that peer. */
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
-  lookAt: Millis
+  checkAt: Millis
   askedAt: Millis | null
   /** The failed machines that were last reported to the host layer. */
   lost: readonly NodeId[]
@@ -57,7 +58,7 @@ export const startFailover = (): FailoverState => ({
   formerLeader: null,
   directUntil: new Map(),
   suspects: new Map(),
-  lookAt: millis(0),
+  checkAt: millis(0),
   askedAt: null,
   lost: [],
 })
@@ -83,7 +84,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     return
   }
   // Process queued messages first, because they may show that a machine is alive.
-  if (now < own.lookAt || step.isBehind === true) return
+  if (now < own.checkAt || step.isBehind === true) return
   const hasNew = findSuspects(step, plan)
   if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
     const nodes = [...own.suspects.keys()]
@@ -92,7 +93,8 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     sendAll(step, votersOf(state), request)
     probe(request)
   }
-  // Ping all members to learn quickly which are alive. Waiting for the agents' heartbeats would take seconds.
+  // A machine is failed over only if half of the members have responded since it became unreachable. Ping them now,
+  // because waiting for their next heartbeats would delay the failover by seconds.
   if (hasNew && !isLargeCluster(plan)) ping(step, idsOf(plan))
   order(step, lostMembers(step, plan))
 }
@@ -111,11 +113,11 @@ function findSuspects(step: Step, plan: Plan): boolean {
   const own = state.failover
   const before = new Map(own.suspects)
   own.suspects.clear()
-  own.lookAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+  own.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
   for (const { id } of plan.members) {
-    if (id === state.id || (silentMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
+    if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
     const dueAt = suspectAt(state, id, now)
-    own.lookAt = millis(Math.min(own.lookAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
+    own.checkAt = millis(Math.min(own.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
     if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
     const known = before.get(id)
     const isSame = known !== undefined && !isHeardSince(state, id, known.since)
@@ -129,7 +131,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const leadsSince = state.replication.leadership?.since ?? now
   const heard = state.heard.get(id) ?? leadsSince
   const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
-  const dueAt = since + Math.max(waitMs(state), silentAfterMs(state, id))
+  const dueAt = since + Math.max(waitMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
   // Wait longer if the machine's VPN traffic is relayed. Relayed traffic passes through the muster daemon, so a mere
   // restart of the daemon makes the machine look dead.
@@ -160,13 +162,13 @@ export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'p
     if (asked >= since && unreachable.includes(id)) witnesses.set(from, millis(asked))
     else witnesses.delete(from)
   }
-  own.lookAt = now
+  own.checkAt = now
 }
 
 function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   const { suspects } = state.failover
   if (suspects.size === 0) return []
-  const counted = idsOf(plan).filter((id) => (silentMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
+  const counted = idsOf(plan).filter((id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
   return plan.members.filter(({ id }) => {
     const suspect = suspects.get(id)
     if (suspect === undefined) return false
@@ -181,8 +183,8 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
 }
 
 /**
- * Tells the host layer which machines to mark as failed. The list expires unless it is renewed, so that an outdated
- * list is not applied if the core hangs.
+ * Requests that these machines be marked as failed in Kubernetes. The request expires unless it is repeated, so that a
+ * stalled daemon does not mark a machine that has come back in the meantime.
  */
 function order(step: Step, lost: readonly Member[]): void {
   const { state, now } = step
@@ -214,4 +216,4 @@ function order(step: Step, lost: readonly Member[]): void {
 }
 
 export const failoverDeadlines = (state: NodeState): Deadline[] =>
-  waitMs(state) === 0 ? [] : [{ at: state.failover.lookAt, why: 'looking for lost machines' }]
+  waitMs(state) === 0 ? [] : [{ at: state.failover.checkAt, why: 'looking for lost machines' }]

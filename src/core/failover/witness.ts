@@ -1,4 +1,7 @@
-/** Lets a voter probe the daemons and kubelets of the machines that the leader suspects have failed (rule 14). */
+/**
+ * Lets a voter probe the daemons and kubelets of the machines that the leader suspects have failed (rule 14 of
+ * docs/protocol.md).
+ */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { type Step, send } from '../base/step.ts'
 import { PROBE_ROUND_MS } from '../base/timing.ts'
@@ -21,7 +24,8 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   if (plan === null || memberOf(plan, from) === undefined) return
   const { run, asked, nodes } = request
   const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
-  // A server whose own VPN is down reports no result, because all of its probes would fail.
+  // Answer without probing if the request is only a ping or is not from the leader to a voter. Do the same if this
+  // node's mesh is down, because every machine would then look unreachable.
   if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
     send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
     return
@@ -35,15 +39,15 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   })
 }
 
-export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'probed' }>): void {
+export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind: 'probed' }>): void {
   const { state, now } = step
   const { probing } = state
   if (probing?.at !== at) return
   state.probing = null
-  // Discard a late probe result, because it means that this machine was frozen and may have unread replies.
+  // Discard an overdue probe result. This daemon was probably frozen, so machines that did reply may look unreachable.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
   const { run, asked } = probing.request
-  const unreachable = silent.filter((id) => !isHeardSince(state, id, at))
+  const unreachable = unanswered.filter((id) => !isHeardSince(state, id, at))
   const answer: MessageOf<'probe.answer'> = { kind: 'probe.answer', run, asked, unreachable }
   if (probing.leader === state.id) handleProbeAnswer(step, state.id, answer)
   else send(step, probing.leader, answer)

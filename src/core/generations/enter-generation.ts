@@ -27,7 +27,7 @@ import { startOfGeneration } from './fresh-state.ts'
 import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
 import type { NextGeneration } from './generations.ts'
 
-/** The maximum number of proposed cluster generations that a node remembers. */
+/** The maximum number of disaster recoveries (`muster recover`) announced by peers that a node remembers. */
 const NEXT_MAX = 8
 
 export function leavingBlock(state: NodeState): Blocked | null {
@@ -107,7 +107,8 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
 function saveConsent(step: Step, era: ClusterGeneration): void {
   persist(step, { consent: era })
   const { state } = step
-  // Keep any unrelated reason for being blocked, such as a moved disk, until an operator resolves it.
+  // Stop taking part in the cluster until the recovery completes. If the node is already stopped by a problem that the
+  // recovery does not fix, such as a moved disk, keep reporting that problem.
   if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))
     state.blocked = leavingBlock(state)
 }
@@ -119,8 +120,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
   const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
-  // Discard the stored secret if the recovered cluster never learned of the token rotation that created it, because the
-  // next rotation will reuse the same number for a different secret.
+  // `muster recover` may go back to a plan from before the last token rotation. Discard the secret of that rotation,
+  // because the next rotation reuses its number and this node would then not fetch the new secret.
   const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
   persist(step, {
     eras: [...durable.eras, era],
@@ -132,7 +133,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))
-  // Also unblock a removed node, because `muster recover` undoes a removal that the surviving servers never saw.
+  // Clear the blocking problems that `muster recover` resolves. That includes this node's removal from the cluster,
+  // because the recovered plan may predate the removal.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
     state.blocked = null
   blockIfRemoved(step)
@@ -142,7 +144,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     index: begun.first.index,
     voters: begun.first.plan.voters.length,
   })
-  // Check again that this disk is not an old copy, which could lack what this node has signed in the new generation.
+  // Ask the peers whether this node has already voted in the recovered cluster. If it has, its disk was restored from
+  // an old copy and it must not vote again.
   beginRecall(step)
   beginReplication(step, begun.first.plan.voters[0] === state.id)
   renewRecord(step)

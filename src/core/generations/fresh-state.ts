@@ -1,4 +1,4 @@
-/** Creates the in-memory state with which a node starts each cluster generation. */
+/** Creates the in-memory state that a node resets after each disaster recovery (`muster recover`). */
 import type { Millis } from '../base/ids.ts'
 import { startHeartbeats } from '../consensus/heartbeats.ts'
 import { startRecall } from '../consensus/recall.ts'

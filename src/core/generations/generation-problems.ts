@@ -21,7 +21,8 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   if (own === null || plan === null) return []
   const begun = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
-  // Ignore unknown nodes, and give nodes of an earlier generation a short time to catch up.
+  // Find the current and former members that disagree with this node about the last `muster recover`. A node that
+  // merely missed the recovery gets GENERATION_BEHIND_MS to catch up before it is reported.
   const others = [...state.eras.others].filter(
     ([id, { era, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
@@ -52,7 +53,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
   ]
 }
 
-/** Whether the new cluster generation excludes this server, in which case `muster recover` would not help. */
+/** Whether a `muster recover` on other servers removed this server from the cluster. */
 const isDropped = ({ id }: NodeState, begun: NextGeneration | undefined): boolean => {
   if (begun === undefined) return false
   const { base, survivors } = begun.era.start

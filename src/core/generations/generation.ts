@@ -49,7 +49,7 @@ export const generationStartSchema = z.strictObject({
   survivors: z.array(nodeIdSchema).min(1).max(7),
   /** The servers that can rebuild the datastore, best first. Empty if no rebuild is needed. */
   sources: z.array(nodeIdSchema).max(7),
-  /** The counter for the next VPN address. It is above every address that a surviving server knows to be in use. */
+  /** The counter for the next mesh address. It skips every address that the surviving servers know to be in use. */
   nextAddress: countSchema,
   by: z.strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() }),
   /** When the generation was proposed, as Unix time in milliseconds. */
@@ -66,7 +66,10 @@ export type ClusterGeneration = z.infer<typeof generationSchema>
 
 export const generationStatement = (id: Digest): Statement => statement('era', id)
 
-/** Returns how many mesh addresses to skip, because the lost servers may have assigned them unnoticed (rule 5). */
+/**
+ * Returns how many mesh addresses `muster recover` leaves unused. The lost servers may have assigned addresses that the
+ * survivors do not know of, and no address may be assigned twice (rule 5 of docs/protocol.md).
+ */
 export function addressGap({ settings }: Plan, nextAddress: number): number {
   if (settings.vpnMode === 'none') return settings.maxNodes
   const left = Math.max(0, addressCapacity(settings.vpnCidr) - nextAddress)
@@ -81,8 +84,8 @@ export function keepsDatastore({ settings, datastore }: Plan, survivors: readonl
 }
 
 /**
- * Whether the server may have a complete copy of the datastore. That includes a server that is still creating the
- * datastore, because no other server can have joined and written data yet.
+ * Whether the server may have a complete copy of the datastore. That includes the server that was chosen to create the
+ * datastore, even if the plan does not record yet that it succeeded.
  */
 export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
   datastore.members.includes(id) ||
@@ -109,7 +112,7 @@ export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot |
   return { id, first }
 }
 
-/** Builds the first plan of a new cluster generation. The result still carries the previous generation's ID. */
+/** Builds the first plan after `muster recover`. The caller must still set `era`, the new cluster generation's ID. */
 function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
   const before = base.plan
   const isInOrder = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)

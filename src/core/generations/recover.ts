@@ -6,6 +6,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { compareText, type Digest, type Millis, type NodeId } from '../base/ids.ts'
 import { redactedAuthor } from '../base/redact.ts'
+import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -78,8 +79,8 @@ export function takeSurvey(
   const era = generationOf(state)
   const { recover } = state
   if (recover.asked.length === 0) recover.words.clear()
-  const said = redactedAuthor({ who, why })
-  const by = { who: said.who.slice(0, 64), where: state.id, why: said.why?.slice(0, 256) ?? null }
+  const author = redactedAuthor({ who, why })
+  const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
   recover.asked.push({ request, from, by, until: after(step, era === null ? 0 : SURVEY_MS) })
   if (era !== null) for (const id of state.links.keys()) send(step, id, { kind: 'survey', era })
 }
@@ -250,7 +251,7 @@ function propose(
   if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
     return {
       message: 'no server that answers has datastore data on its disk',
-      hint: 'bring back a server that has the data, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
+      hint: 'bring back a server that has the data, or restore its disk. If neither is possible, run `muster reset` on all machines to start a new cluster',
     }
   }
   const [source] = chosen === undefined ? sources : [chosen]
@@ -275,7 +276,7 @@ function propose(
   return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
 }
 
-/** The conditions that stop a server from voting, but do not exclude it from a new cluster generation. */
+/** The problems that stop a server from voting, but still let it take part in `muster recover`. */
 const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /**
@@ -347,7 +348,7 @@ function recoverError(
       hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
     }
   }
-  // `recalling` counts as able to vote, because it is only the short startup check that a server's disk is up to date.
+  // Count a `recalling` server as able to vote, because it is only briefly checking its disk after a restart.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
@@ -389,17 +390,18 @@ function proposalOf(
   ]
   if (dropped.length > 0)
     consequences.push(
-      `${dropped.join(', ')} leave the cluster: with \`muster reset\` they join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
+      `${dropped.join(', ')} will leave the cluster: after \`muster reset\`, dropped servers can join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
     )
   if (first !== undefined)
     consequences.push(
       `the datastore continues from the data of ${name(first)}: what that server had not received is lost`,
     )
+  if (first !== undefined && isKubernetes(plan.settings.distribution)) consequences.push('all pods restart')
   if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan))
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   if (others.length > 0)
     consequences.push(
-      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; they join again`,
+      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; ${others.length === 1 ? 'that server then rejoins' : 'those servers then rejoin'} the datastore`,
     )
   return {
     id,
@@ -445,22 +447,22 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     )
   if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no('there is a leader now: there is nothing to recover', 'see `muster status`')
-  const said: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
-  const proof = proofOf(crypto, id, said)
+  const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
+  const proof = proofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator')
     return no(
       'no operator of this cluster signed this recovery',
       'sign the command with a key listed in the cluster’s `operators`',
     )
-  if (proof === 'operator') return begin(step, said, target.root)
-  const { survivors } = said.start
+  if (proof === 'operator') return begin(step, proposed, target.root)
+  const { survivors } = proposed.start
   const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }
-  const confirmed = withConfirmations(crypto, id, said, { ...said, confirmations: [own] })
+  const confirmed = withConfirmations(crypto, id, proposed, { ...proposed, confirmations: [own] })
   if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, target.root)
   giveConsent(step, confirmed)
   const names = survivors
     .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
-    .map((node) => nameOf(said.start.base.plan, node))
+    .map((node) => nameOf(proposed.start.base.plan, node))
   return yes(
     `this server has confirmed the recovery, and waits for ${names.join(', ')}`,
     `run \`muster recover\` on ${names.join(' and on ')}`,

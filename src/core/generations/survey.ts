@@ -33,7 +33,10 @@ const proposalSchema = z.object({
   source: z.string().nullable(),
   /** The Raft term and index of the cluster state from which the recovery starts. */
   plan: positionSchema,
-  /** The servers, including this one, on which the recovery must still be confirmed unless an operator key signs it. */
+  /**
+   * The servers on which an operator must still confirm `muster recover`, including this one. A recovery that is signed
+   * with an operator key needs no such confirmations.
+   */
   waitsFor: z.array(z.string()),
   consequences: z.array(z.string()),
 })

@@ -30,13 +30,16 @@ interface OlderSession {
 
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 
-/** How many gossip updates from a superseded daemon process prove a clone. A single one may just have been delayed. */
+/**
+ * A peer counts as cloned if its old daemon process sends this many gossip updates after a new process with the same
+ * key has started. A single update is no proof, because it may have been delayed in the network.
+ */
 const PROOF_RECORDS = 2
 const OTHERS_MAX = 64
 
 /**
- * Whether a starting server is still waiting while the host layer dials its previous addresses. A cloned server must
- * detect the original before it starts a second copy of the same datastore member.
+ * Whether a starting server is still checking if a machine with the same node key runs at its previous addresses.
+ * Without this check, a server booted from a copied disk would start a duplicate of the original's etcd member.
  */
 export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: Millis): boolean {
   if (earlier === null || now >= searchEndsAt(earlier)) return false
@@ -65,7 +68,7 @@ export const clonedBlock = (message: string): Blocked => ({
   hint: 'run `muster reset` on the cloned machine to give it a new identity; the original machine then resumes',
 })
 
-/** Keeps a node blocked if its clone was seen recently, even after an operator resolved another problem. */
+/** Returns the error that keeps this node out of the cluster if another machine recently used its key, or else null. */
 export const cloneBlock = ({ id, clones: { provenAt } }: NodeState, now: Millis): Blocked | null =>
   provenAt !== null && now - provenAt < CLONE_GONE_MS
     ? clonedBlock(`another machine runs with this node’s identity (${id})`)
@@ -87,7 +90,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   setBounded(others, record.id, rival, OTHERS_MAX)
   if (times < PROOF_RECORDS) return
   if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
-  // Send the clone's gossip record to the other machine with the same ID, which thereby learns the clone's addresses.
+  // Two machines share this ID. Send the newer one's gossip record to the older one, so that it can find its clone.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
 

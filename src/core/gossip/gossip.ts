@@ -53,8 +53,8 @@ export interface GossipState extends RecordStore {
   /** Counts restarts and WireGuard endpoint changes of members. */
   moves: number
   /**
-   * The ID of another daemon process that has gossiped with this node's key and overtaken its sequence number. If the
-   * same process does so again, it is still running, and so is a clone.
+   * The session ID of another daemon process that published a newer gossip record with this node's key. Once, that can
+   * be a leftover from before a restart. A second time proves that a clone of this node is running.
    */
   outbid: string | null
   /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
@@ -147,7 +147,10 @@ function renewalPeriod(step: Step): number {
     : workShare(state, LARGE_CLUSTER_FROM) * RECORD_FORMED_RENEW_MS
 }
 
-/** Returns the factor by which to slow down expensive work: the cluster size divided by `members`, rounded up. */
+/**
+ * Returns the cluster size divided by `members`, rounded up. Intervals are multiplied by this factor, so that the total
+ * gossip traffic stays bounded in large clusters.
+ */
 export const workShare = ({ durable }: NodeState, members: number): number =>
   Math.max(1, Math.ceil((durable.certified?.plan.members.length ?? 0) / members))
 
@@ -166,14 +169,14 @@ export function handleConnected(step: Step, peer: NodeId): void {
   const { gossip, id, recall } = step.state
   const own = gossip.records.get(id)
   if (own !== undefined) {
-    // A starting server fetches its previous gossip record before replacing it, to look for a clone at the old
-    // addresses.
+    // A starting server first asks the peer for the gossip record from its previous run, which the new record
+    // overwrites. It needs the addresses in the old record to check whether a clone of itself is running there.
     if (recall.until !== null)
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
     send(step, peer, { kind: 'records', records: [own.signed] })
   }
-  // In a larger network, two peers nearly always have different gossip records. Only the peer with the lower ID starts
-  // the comparison, so that the work is not done twice.
+  // Compare gossip records with the newly connected peer. In larger networks only the side with the lower ID starts
+  // this, because the records nearly always differ and would otherwise be exchanged twice.
   if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
 }
 
@@ -188,7 +191,7 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
   }
 }
 
-/** Requests missing gossip records. Larger networks ask one peer at a time, because all peers would send the same. */
+/** Requests missing gossip records. Larger networks rate-limit this, because every peer would send the same records. */
 function askForRecords(step: Step, peer: NodeId, parts: number[] | null, pull: boolean): void {
   const { gossip } = step.state
   if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.askedAt < RECORDS_ASK_MS) return
@@ -264,14 +267,15 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
 }
 
 /**
- * Handles a gossip record that another daemon process signed with this node's key. It is normally left over from before
- * a restart, and is replaced. If that process overtakes this node's sequence number twice, it is a clone.
+ * Handles a gossip record that another daemon process signed with this node's key. Normally the record is from before a
+ * restart, and this node publishes a newer one. If the other process then publishes again, it is a running clone.
  */
 function handleOwnRecord(step: Step, record: NodeRecord): void {
   const { state } = step
   const { gossip } = state
   if (record.session === state.session) return
-  // Dial the record's other addresses. Any machine that answers there with this node's key is a clone.
+  // This gossip record has this node's key, but comes from another daemon process. Dial those of its addresses that are
+  // not this machine's: a machine that answers there with the same key is a clone.
   const elsewhere = record.addresses.filter((address) => !state.addresses.includes(address))
   if (elsewhere.length > 0) {
     step.effects.push({ kind: 'dial', peer: state.id, addresses: elsewhere })
@@ -313,7 +317,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const known = before?.signed.record
   const isNewRun = known?.session !== signed.record.session
   const hasMoved = isNewRun || !sameItems(known.endpoints, signed.record.endpoints)
-  // Count only members, because the mesh does not need a node's endpoints until the node is in the plan.
+  // `moves` triggers an update of the WireGuard peers. Only cluster members are peers, so ignore other nodes.
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
@@ -322,12 +326,13 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
 }
 
 /**
- * Gossips with a peer that seems to have restarted. If a clone of the peer started instead, the peer thereby finds out.
+ * Gossips with a peer whose key is now used by a new daemon process. If that process is a clone rather than a restart,
+ * the original learns of the clone from this exchange.
  */
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step
   const { gossip, links } = state
-  // To limit traffic, only a random sample of the restarted node's peers checks it for a clone.
+  // An apparent restart may be a clone starting. To limit traffic, only a few randomly chosen peers check for that.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
   const isAsked = step.now - (gossip.ranAnew.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.ranAnew, id, step.now, RESTARTS_ASKED_MAX)
@@ -335,7 +340,7 @@ function checkForClone(step: Step, id: NodeId): void {
   if (!isAsked) sendDigest(step, id, true)
 }
 
-/** Whether this node renewed its gossip record so recently that a newly seen machine needs no further renewal. */
+/** Whether this node has published its gossip record within the last RECORD_RENEW_MS. */
 function isRenewedLately({ state, now }: Step): boolean {
   const own = state.gossip.records.get(state.id)
   return own !== undefined && now - own.advancedAt < RECORD_RENEW_MS

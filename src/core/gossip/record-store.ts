@@ -17,7 +17,7 @@ export interface KnownRecord {
 /** A hash bucket of gossip records. All nodes assign a record to the same bucket, so they can compare buckets. */
 interface RecordBucket {
   readonly seqs: Map<NodeId, number>
-  /** Cached hash; null after a change. */
+  /** The cached hash of the gossip records, or null if it must be recomputed. */
   digest: string | null
 }
 

@@ -18,7 +18,8 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'records',
   'genesis.pull',
   'genesis.share',
-  // Answer the query of `muster recover` from any release, or the peer would treat this machine as lost.
+  // `muster recover` sends `survey` to find the surviving servers. Answer it even if the sender's release is
+  // incompatible, or the recovery would treat this machine as lost.
   'survey',
 ])
 

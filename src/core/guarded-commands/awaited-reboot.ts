@@ -11,7 +11,7 @@ import type { NodeState } from '../state.ts'
 
 const NO_REBOOT = 'act.no-reboot'
 
-/** The delay before the warning, because a script may trigger the reboot some seconds after it exits. */
+/** How long to wait before warning that a machine has not rebooted. A script may delay the reboot by seconds. */
 export const REBOOT_PATIENCE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
@@ -23,7 +23,7 @@ export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostPr
     {
       code: NO_REBOOT,
       severity: 'warning',
-      message: `the command has ended, and other disruptive operations wait for ${name} to reboot`,
+      message: `the command has ended, but the expected reboot has not happened; other disruptive operations wait for ${name} to reboot`,
       hint: rebootHint(name, ended.attempt),
     },
   ]

@@ -1,7 +1,8 @@
 /**
  * Controls a guarded command (`muster run`) on the node that holds the disruption lock. The command starts once a
  * majority of servers has approved, and ends when its process exits or the machine reboots. The lock is released when
- * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6).
+ * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6
+ * of docs/protocol.md).
  */
 
 import { millis } from '../base/ids.ts'
@@ -53,7 +54,8 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // Repeat the approval for the same process, which asks again if the daemon crashed before it replied.
+  // A `muster run` process repeats its request to start if the daemon crashed after approving it but before replying.
+  // Give that process the same approval.
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
     return
@@ -63,7 +65,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
       step,
       asked.request,
       no(
-        `lock ${act.attempt} belongs to another command on this node`,
+        `disruption lock ${act.attempt} belongs to another command on this node`,
         'run the command again to request a new disruption lock',
       ),
     )
@@ -85,7 +87,7 @@ export function cancelGuardedCommand(
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
-/** Records a command's exit. A command that reboots the machine is complete only after the boot, unless it failed. */
+/** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
 export function noteGuardedCommandExit(
   { state, now }: Step,
   ended: Extract<Event, { kind: 'errand.over' }>,
@@ -124,7 +126,8 @@ export function tickGuardedCommand(step: Step): void {
   }
   const { attempt } = act
   if (errand.wanted?.attempt !== attempt) errand.wellSince = null
-  // The lock of a `muster run --all` step is never treated as abandoned, because no client has to keep polling for it.
+  // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
+  // daemon runs the command itself and no client polls, so keep marking the lock as in use.
   const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
@@ -144,12 +147,15 @@ export function tickGuardedCommand(step: Step): void {
 
 /**
  * Whether to keep the disruption lock because the machine cannot run or expose pods yet. After a deadline the lock is
- * released anyway, because a command that repairs the machine may need it.
+ * released anyway, so that an operator can run a repair command.
  */
 const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
 
-/** Decides whether the command starts or the lock is released unused. The persisted decision is final (rule 2). */
+/**
+ * Decides whether a `muster run` command starts, or its disruption lock is released unused. The decision is saved to
+ * disk and never changed (rule 2 of docs/protocol.md).
+ */
 function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecision | null {
   const { state, now } = step
   const { asking, wanted, waitsSince } = state.errand
@@ -192,7 +198,7 @@ function noPermitReason(state: NodeState): string {
     return 'this machine must first cancel the pending boot into another OS image'
   const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
-  return `a majority of the servers must permit the command; no permit yet from ${names.join(', ')}`
+  return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {
@@ -226,7 +232,9 @@ export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | nul
   return { attempt: act.attempt, words, reboots, drains, process: begun?.process ?? null, hasBooted }
 }
 
-/** Records whether the command succeeded. After a failure, no reboot is expected any more. */
+/**
+ * Records the result of a `muster run --all` command. A failed command ends at once, even if it was meant to reboot.
+ */
 export function noteGuardedCommandVerdict(
   { state }: Step,
   { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
@@ -242,7 +250,7 @@ export function noteGuardedCommandVerdict(
 const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
   verdict?.attempt === attempt ? verdict : null
 
-/** Clears this node's note that it rebooted without the disruption lock, once the cluster history has recorded that. */
+/** Clears the local "rebooted without the disruption lock" flag once the cluster history records the reboot. */
 function noteReboot(step: Step): void {
   const { state } = step
   const { boot } = state.durable

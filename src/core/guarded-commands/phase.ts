@@ -8,11 +8,11 @@ import type { Durable, NodeState } from '../state.ts'
 export interface GuardedCommandState {
   /** The request of a command whose process is suspended until the servers permit it to start. */
   asking: (Extract<Event, { kind: 'errand.begin' }> & { readonly until: Millis }) | null
-  /** When a command last asked to use this node's disruption lock, or when the lock was first seen. */
+  /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
   wanted: { readonly attempt: number; readonly at: Millis } | null
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   over: number | null
-  /** When the process of a command that should reboot exited without the machine going down. */
+  /** When the command exited. Set only while a reboot that the command should have triggered is still pending. */
   ended: { readonly attempt: number; readonly at: Millis } | null
   wellSince: Millis | null
   verdict: { readonly attempt: number; readonly fault: string | null } | null
@@ -28,7 +28,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   verdict: null,
 })
 
-/** The persisted decision that a guarded command has started, or will never start. */
+/** The persisted decision that a `muster run` command has started, or will never start. */
 export type GuardedCommandDecision = NonNullable<Durable['errand']>
 
 export function guardedCommandDecision(

@@ -12,7 +12,7 @@ import { isProposed, propose } from '../consensus/replication.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {
-  type GuardedCommandFault,
+  type GuardedCommandError,
   guardedCommandError,
   isRebootRecorded,
   leaderError,
@@ -33,24 +33,27 @@ export function commandLockError(
   plan: Plan,
   { acceptDowntime }: LockRequest,
   node: NodeId,
-): GuardedCommandFault | null {
+): GuardedCommandError | null {
   const { state, now } = step
   forgetStale(state, now)
   const waits = errorNow(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
   const leads = waits === null ? leaderError(plan, node, state.id) : null
   const error = waits ?? leads
-  if (error === null) state.errands.delete(node)
-  else if (error.later) state.errands.set(node, { at: now, acceptDowntime })
+  if (error === null) state.lockQueue.delete(node)
+  else if (error.later) state.lockQueue.set(node, { at: now, acceptDowntime })
   if (leads !== null) handOver(step, plan)
   return error
 }
 
-function forgetStale({ errands }: NodeState, now: Millis): void {
-  for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)
+function forgetStale({ lockQueue }: NodeState, now: Millis): void {
+  for (const [id, { at }] of lockQueue) if (now - at >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
 }
 
-/** Returns what blocks the node's command, apart from its queue position and a needed leadership transfer. */
-function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandFault | null {
+/**
+ * Returns why a node's `muster run` command cannot start now, or null. This does not check whether another command is
+ * queued ahead of it, or whether the node is the leader.
+ */
+function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
   if (act !== null)
@@ -79,22 +82,22 @@ function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Mill
   return `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})${suffix}`
 }
 
-function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
-  const [first] = errands.keys()
+function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): GuardedCommandError | null {
+  const [first] = lockQueue.keys()
   return first === undefined || first === node
     ? null
     : waitError(`${nameOf(plan, first)} is ahead in the queue for the disruption lock`)
 }
 
 /**
- * Describes the first queued command if nothing but agents that are being updated keeps it from the disruption lock.
- * The leader then updates no further agents, so that a rollout cannot starve the command.
+ * Describes the first queued command if it is waiting only for agents to finish their updates. The leader then starts
+ * no further agent updates, so that a rollout cannot starve the command.
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step
-  if (state.errands.size === 0) return null
+  if (state.lockQueue.size === 0) return null
   forgetStale(state, now)
-  const [first] = state.errands
+  const [first] = state.lockQueue
   if (first === undefined) return null
   const [node, { acceptDowntime }] = first
   const { os, rollout } = plan
@@ -111,7 +114,7 @@ export function handOver(step: Step, plan: Plan): void {
   transferLeadership(step, successor)
 }
 
-export const forgetGuardedCommands = ({ errands }: NodeState): void => errands.clear()
+export const forgetGuardedCommands = ({ lockQueue }: NodeState): void => lockQueue.clear()
 
 /** Adds a history entry for each server that rebooted without the disruption lock. */
 export function watchReboots(step: Step, plan: Plan): void {

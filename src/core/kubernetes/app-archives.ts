@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import { manifestFileSchema, manifestNameSchema } from './settings.ts'
 
-/** Limits the JSON size of the archive list, because it is sent in full with every plan. */
+/** Limits the JSON size of the archive list, because every cluster state update contains the whole list. */
 export const ARCHIVES_CHARACTERS_MAX = 32_768
 export const ARCHIVE_IMAGES_MAX = 64
 
@@ -36,9 +36,7 @@ export const sourcesOfImages = <T extends Archive>(all: readonly T[], architectu
       .flatMap((archive) => archive.images.map((name) => [name, archive] as const)),
   )
 
-/**
- * Returns the archives to keep: those with the newest copy of an image in `used`, for at least one CPU architecture.
- */
+/** Returns the archives to keep. For each image in `used`, the newest archive per CPU architecture is kept. */
 export const archivesInUse = <T extends Archive>(all: readonly T[], used: ReadonlySet<string>): T[] =>
   all.filter((archive) =>
     archive.architectures.some((architecture) =>

@@ -44,7 +44,7 @@ export const isHeartbeatUserDefined = ({ server: { args, env, replaceArgs } }: K
   'ETCD_ELECTION_TIMEOUT' in env ||
   args.some((word) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(word))
 
-/** Returns the interval to store in the plan, or undefined if it is the default or the user has set an interval. */
+/** Returns the etcd heartbeat interval to store, or undefined if the default or a user's setting applies. */
 export const heartbeatToStore = (
   { distribution, k3s }: ClusterSettings,
   ms: number | null,

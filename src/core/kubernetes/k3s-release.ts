@@ -12,7 +12,7 @@ export interface ReleaseSource {
   }
 }
 
-/** The checksums are those of the release's `sha256sum-amd64.txt` and `sha256sum-arm64.txt`. */
+/** The default k3s release. Its checksums come from the published `sha256sum-amd64.txt` and `sha256sum-arm64.txt`. */
 export const OFFICIAL_K3S: ReleaseSource = {
   address: 'https://github.com/k3s-io/k3s/releases/download',
   tested: {
@@ -24,7 +24,7 @@ export const OFFICIAL_K3S: ReleaseSource = {
   },
 }
 
-/** The binary's name in a release and in its lists of checksums. */
+/** The file name of the k3s binary for each architecture, as used in release downloads and checksum files. */
 export const K3S_FILES: Readonly<Record<ReleaseArchitecture, string>> = {
   amd64: 'k3s',
   arm64: 'k3s-arm64',

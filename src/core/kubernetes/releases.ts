@@ -16,9 +16,9 @@ const SINCE = {
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
   /** The `--embedded-registry` flag, with support for mirroring every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
-  /** The k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing`, and extra arguments for etcd. */
+  /** Support for the k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing` and etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
-  /** Arguments for kube-router. Without them it routes pods as if all machines were on one LAN. */
+  /** Support for passing arguments to kube-router, which by default assumes that all machines are on one LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
   /** Traefik as the workers' load balancer. The default, Envoy, has no build for ARMv7. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
@@ -46,27 +46,27 @@ interface OwnEtcd {
   /**
    * For each Kubernetes minor version, the first release with etcd 3.5.26 or later, which can be upgraded to etcd 3.6.
    */
-  readonly mended: Readonly<Record<number, readonly [patch: number, release: number]>>
+  readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
   readonly newer: readonly [minor: number, patch: number]
-  /** The recommended intermediate release, which has the last etcd 3.5. */
+  /** The release to install before upgrading to one with etcd 3.6. It bundles the last etcd 3.5. */
   readonly between: string
 }
 
 const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
-  k3s: { mended: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
-  k0s: { mended: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
+  k3s: { fixed: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
+  k0s: { fixed: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
 }
 
 const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
   a > x || (a === x && b >= y)
 
-/** Classifies a release's etcd: `old` cannot be upgraded to etcd 3.6, `mended` can, and `newer` is etcd 3.6. */
-function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' | 'newer' {
-  const { mended, newer } = OWN_ETCD[kind]
+/** Classifies the bundled etcd: `old` is before 3.5.26, `fixed` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
+function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
+  const { fixed, newer } = OWN_ETCD[kind]
   if (isFrom(minor, patch, newer)) return 'newer'
-  const since = mended[minor]
-  return since !== undefined && isFrom(patch, release, since) ? 'mended' : 'old'
+  const since = fixed[minor]
+  return since !== undefined && isFrom(patch, release, since) ? 'fixed' : 'old'
 }
 
 /**

@@ -31,7 +31,7 @@ const PLAN_REASON = 'muster sets it from the cluster’s plan'
 const RESTORE = 'only an operator may reset a datastore'
 const CONTROL_PLANE_REASON = 'with muster, every server runs the whole control plane'
 const PORTS = 'muster needs the default port'
-const BIND_REASON = 'muster connects to it over the loopback, and other servers over the mesh'
+const BIND_REASON = 'the API server must listen on both the loopback and the mesh address'
 const DATA = 'use muster.distribution.data_dir instead'
 const DATABASE = 'use muster.distribution.external_db instead, which is kept secret'
 const RULES = 'use muster.distribution.rules instead'
@@ -42,8 +42,8 @@ type Reasons = Readonly<Record<string, string>>
 interface ReservedNames {
   readonly letters: Readonly<Record<string, string>>
   /**
-   * The flags that determine the cluster's identity and this machine's role. They are reserved because the last
-   * occurrence of a flag wins, so one line in a forgotten file could create a second cluster.
+   * The flags that determine the cluster's identity and this machine's role. Users cannot set these flags, because
+   * overriding muster's values could create a second cluster.
    */
   readonly flags: Reasons
   readonly variables: Reasons
@@ -127,7 +127,7 @@ const KUBELET = '--kubelet-extra-args'
 
 export interface SplitArguments {
   readonly own: readonly string[]
-  /** The values of `--kubelet-extra-args`. muster merges them with its own, because only the last flag counts. */
+  /** The values of `--kubelet-extra-args`. k0s uses only one such flag, so muster merges all values into one. */
   readonly kubelet: readonly string[]
 }
 

@@ -117,7 +117,7 @@ const compared = new WeakMap<
 >()
 
 /**
- * Lists the settings that differ from the plan. Only the version is shown with its values, because others are long.
+ * Lists the local settings that differ from the cluster's. Values are omitted for brevity, except the version.
  * @param keyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
  */
 export function k3sDifferences(
@@ -126,7 +126,7 @@ export function k3sDifferences(
   keyOf: (setting: string) => string | null = (setting) => setting,
 ): readonly string[] {
   if (here === null || inPlan === null) return []
-  // The result is cached, because this runs every second and settings are immutable.
+  // The settings are compared every second, so cache the result. That is safe, because settings objects never change.
   const before = compared.get(inPlan)
   const differences = before?.here === here ? before.differences : findDifferences(here, inPlan)
   compared.set(inPlan, { here, differences })
@@ -140,7 +140,8 @@ export function k3sDifferences(
 }
 
 function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
-  // Ignore the version if the local configuration names none, because `muster k3s upgrade` then manages it.
+  // If this machine's configuration sets no k3s version, do not report the cluster's version as a difference. The
+  // operator then chooses the version with `muster k3s upgrade`.
   const isOpen = here.version === null && here.artefacts.length === 0
   return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
@@ -151,7 +152,7 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
     )
 }
 
-/** An optional key, such as `manifests`, may be absent on either side. */
+/** Returns the keys whose values differ between two objects, including keys that only one object has. */
 const differingKeys = <T extends object>(a: T, b: T): (keyof T & string)[] =>
   (Object.keys({ ...b, ...a }) as (keyof T & string)[]).filter(
     (key) => !sameBytes(encode(a[key] ?? null), encode(b[key] ?? null)),

@@ -6,13 +6,13 @@ type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
 export const DOWNGRADE_FLAG = '--allow-downgrade'
 
 export interface Downgrade {
-  readonly fault: string
+  readonly message: string
   readonly hint: string
 }
 
 /**
- * Returns an error for a possible downgrade. Unsetting the version selects the preinstalled binary: after an
- * upgrade to 1.36.4, /usr/local/bin/k3s may still be the preinstalled 1.36.3.
+ * Returns an error if the new settings may downgrade k3s or k0s. Removing the version from the settings can be a
+ * downgrade too, because machines then return to their preinstalled binary.
  * @param running the versions that machines run, or may run
  */
 export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {
@@ -21,23 +21,23 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
     const newer = version === current.version ? undefined : running.find((each) => isOlder(version, each))
     if (newer === undefined) return null
     return {
-      fault: `${version} is older than ${newer}, which the cluster runs`,
+      message: `${version} is older than ${newer}, which the cluster runs`,
       hint: `keep the newer version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
-  const now = current.version ?? running[0] ?? 'the one that runs'
+  const now = current.version ?? running[0] ?? 'the running version'
   if (artefacts.length > 0) {
     const isChanged = ({ arch, sha256 }: Program['artefacts'][number]): boolean =>
       !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
     if (!artefacts.some(isChanged)) return null
     return {
-      fault: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
+      message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
       hint: `also set distribution.version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
   if (current.version === null && current.artefacts.length === 0) return null
   return {
-    fault: `without distribution.version and distribution.download each machine runs the binary that it came with, which may be older than ${now}`,
+    message: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${now}`,
     hint: `keep these keys; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
   }
 }

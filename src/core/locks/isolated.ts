@@ -19,7 +19,7 @@
 
 import { type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
+import { DATASTORE_GAP_MAX_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -36,7 +36,8 @@ export function tickIsolated({ state, now }: Step): void {
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
-  // A sole voter is its own leader, so it never counts as isolated.
+  // While a new OS image is being test-booted, track how long this node has had no leader. A single server is always
+  // its own leader, so it never counts as cut off.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -48,12 +49,13 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
     os.datastoreLeaderless,
     isMemberLeaderless(state, plan),
     now,
-    DATASTORE_SILENT_MS,
+    DATASTORE_GAP_MAX_MS,
   )
 }
 
 /**
- * Tracks how long a condition has been true. A null observation means unknown, and resets the timer after `breakMs`.
+ * Tracks how long a condition has been true. The timer resets if the condition is unknown (null) for longer than
+ * `breakMs`.
  */
 function lasting(
   before: LastingCondition | null,
@@ -88,7 +90,8 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // Also require a current observation, because an etcd member that stopped answering may have found a leader since.
+  // etcd must have had no leader for a long time, and must confirm that now. The duration alone is not enough, because
+  // it keeps counting while etcd does not respond.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -3,8 +3,8 @@
  * to the plan. Results are signed in held-lock.ts, os-rollout-step.ts, guarded-command.ts and decline.ts. An agent's
  * rollout step ends when it is declined, or when the leader observes the outcome (rollout-steps.ts).
  *
- * A lock that may have taken a server down never times out (rule 6), and only an operator can break it. The leader
- * times out only an initialisation or a join (lock-deadline.ts).
+ * A lock that may have taken a server down never times out (rule 6 of docs/protocol.md), and only an operator can break
+ * it. The leader times out only an initialisation or a join (lock-deadline.ts).
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -32,13 +32,14 @@ export function lockResultReport({ acts: { result } }: NodeState): Pick<
 }
 
 /**
- * Proposes to end the disruption lock or an agent's rollout step if its machine has sent a valid signed result. Returns
- * whether it proposed anything.
+ * Proposes to release the disruption lock, or to end an agent's rollout step, once the machine concerned has sent a
+ * validly signed result. Returns whether a plan change was proposed.
  */
 export function takeLockResult(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
-  // Skip invalid results, because proposing them over and over would keep the disruption lock from timing out.
+  // Ignore a lock holder's result if it is invalid. Otherwise the leader would propose it on every tick, and never get
+  // to the check that times out the disruption lock.
   const result = holders
     .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))

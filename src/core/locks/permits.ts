@@ -29,21 +29,18 @@ export interface LockState {
     readonly until: Millis
     readonly signers: Set<NodeId>
   } | null
-  /** Counts how often this node has asked the servers for approval, so that each request has a new nonce. */
+  /** The number of approval rounds that this node has started. The count gives each round a unique nonce. */
   rounds: number
-  /** The number of the disruption lock under which a majority of servers has allowed this daemon process to act. */
+  /** The number of the disruption lock whose operation a majority of servers has approved, or null. */
   permitted: number | null
   permittedFor: LockStep
   permittedAt: Millis
   askAt: Millis
   /** The signed result of this node's work under the disruption lock. It is kept until the cluster state records it. */
   result: LockResult | null
-  /**
-   * Since when a lack of approval from the servers, a stopped rollout or a closed maintenance window have blocked this
-   * node's rollout step.
-   */
+  /** When this node's rollout step became blocked, for example by a paused rollout or a closed maintenance window. */
   waitsSince: Millis | null
-  /** Leader only: when it first saw the current lock for creating or joining the datastore, so that it can time out. */
+  /** When the leader first saw a server start to create or join the datastore. Used to time out that operation. */
   heldSince: { readonly attempt: number; readonly at: Millis } | null
 }
 
@@ -60,7 +57,7 @@ export const startLocks = (now: Millis): LockState => ({
   heldSince: null,
 })
 
-/** Returns the disruption lock if this node holds it. A lock for removing this node does not count as held by it. */
+/** Returns the disruption lock if this node holds it. Returns null if the lock was taken to remove this node. */
 export function ownLock(state: NodeState): OwnLock | null {
   const act = planOf(state)?.act ?? null
   return act !== null && act.kind !== 'remove' && act.node === state.id ? act : null
@@ -123,13 +120,14 @@ function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['aski
 }
 
 /**
- * Whether this server may approve the lock holder's operation. The lock must be held both in the committed state and in
- * any later entry that this server signed, so that no majority approves a lock that was already released. Taking a
- * server down also requires a healthy majority without it, unless an operator accepted downtime (rule 6).
+ * Whether this server may approve the lock holder's operation. Both the committed state and any pending entry must show
+ * the lock as held, so that a released lock is never approved. An operation that takes a server down also requires the
+ * other servers to be a healthy majority, unless an operator accepted downtime (rule 6 of docs/protocol.md).
  */
 function mayPermit(state: NodeState, act: LockIdentity): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
-  // This server may be about to roll back and reboot on its own (isolated.ts), so no other server may go down.
+  // Approve nothing while this server is about to reboot into its previous OS image (isolated.ts). Otherwise two
+  // servers could be down at once.
   if (state.os.selfRollbackAt !== null) return false
   const { certified, voting } = state.durable
   const holds = (plan: Plan | undefined): boolean =>
@@ -179,7 +177,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // Comparing the lock number is enough, because this node only requests approval for the lock that it holds.
+  // Ignore an approval unless its disruption lock number (`attempt`) matches this node's pending request.
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
   // Silently ignore an approval that answers an earlier request or arrives too late.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return

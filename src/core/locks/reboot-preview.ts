@@ -1,6 +1,6 @@
 /**
- * Predicts whether a server can go down without breaking the quorum (rule 6), so that the leader does not schedule a
- * reboot that the servers would refuse. The binding decision is made by a majority, in permits.ts.
+ * Predicts whether a server can go down without breaking the quorum (rule 6 of docs/protocol.md), so that the leader
+ * does not schedule a reboot that the servers would refuse. The binding decision is made by a majority, in permits.ts.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -14,12 +14,12 @@ import type { NodeFacts } from '../protocol.ts'
 import type { StateAt } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
 
-export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
-  const { state, now } = look
+export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
+  const { state, now } = view
   const answering = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
   const living = answering.filter((id) => isAlive(state, id, now))
   const isServing = (id: NodeId): boolean =>
-    living.includes(id) && datastoreSeen(look, plan, id)?.healthy === true
+    living.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
   const isThere = needsHealthyDatastore(plan, node) ? isServing : (id: NodeId): boolean => living.includes(id)
   return quorumLackWithout(nameOf(plan, node), {
     voters: quorumMembersOf(plan, plan.voters, isThere),
@@ -44,11 +44,12 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 }
 
 /**
- * Whether etcd has a voting member that muster has not recorded, because its join was aborted just before it succeeded.
- * That server must finish joining before another server goes down, because etcd's quorum may need its vote.
+ * Whether etcd has a voting member that muster has not recorded, which happens if a join succeeds after muster aborted
+ * it. No other server may go down until the member is recorded, because etcd's quorum may need its vote.
  */
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
-  // Use each member's own report, because the leader's summary of those reports is one heartbeat behind.
+  // Read etcd's member list from each server's own report. The leader's summary is one heartbeat older, and could miss
+  // a member that has just joined.
   const reported = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
   const voters = reported.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(

@@ -1,4 +1,7 @@
-/** Admits new and returning machines to an existing cluster. The leader adds them as agents (rule 9). */
+/**
+ * Admits new and returning machines to an existing cluster. The leader adds them as agents (rule 9 of
+ * docs/protocol.md).
+ */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
@@ -62,8 +65,8 @@ export function tickAdmission(step: Step): void {
 }
 
 /**
- * Whether this node may ask to join. A node that is blocked from the cluster may ask only if it was removed for being
- * unreachable, and has found no clone of itself.
+ * Whether this node may send a join request. Normally any blocking problem prevents that. The exception is a server
+ * that was removed for being unreachable, unless another machine is using its key.
  */
 const mayAsk = ({ blocked, admission, clones }: NodeState): boolean =>
   blocked === null || (admission.returns && clones.provenAt === null)

@@ -1,4 +1,7 @@
-/** Handles removed nodes (rule 10). Members reject their requests, and send them the plan that removed them. */
+/**
+ * Handles removed nodes (rule 10 of docs/protocol.md). Members reject their requests, and send them the plan that
+ * removed them.
+ */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
@@ -28,8 +31,8 @@ export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): 
 }
 
 /**
- * Whether the sender may have missed a `muster recover`. It must learn of the recovery before it can verify its
- * removal.
+ * Whether the message shows that its sender may have missed a `muster recover`. Such messages are accepted even from a
+ * node that was removed from the cluster, which cannot verify the plan that removed it until it learns of the recovery.
  */
 const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||

@@ -1,6 +1,4 @@
-/**
- * Detects that a machine was removed for a factory reset: the removal carries an ID that the machine was given before.
- */
+/** Detects that a machine was removed for a factory reset, by the reset ID that the plan stores with the removal. */
 import type { NodeId } from '../base/ids.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'

@@ -1,4 +1,7 @@
-/** Checks that the format level is raised only if every member is known to support the new level (rule 16). */
+/**
+ * Checks that the format level is raised only if every member is known to support the new level (rule 16 of
+ * docs/protocol.md).
+ */
 import { joinNames } from '../base/join-names.ts'
 import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
@@ -29,7 +32,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   )
   if (unknown.length === 0) return olderMembersError(state, plan, level) ?? stagedError(state, plan)
   return no(
-    `the muster version on ${namesOf(unknown)} is unknown`,
+    `cannot raise the format level: the muster version on ${namesOf(unknown)} is unknown`,
     'bring each machine back online, or remove it with `muster node remove NAME`; see `muster status`',
     true,
   )
@@ -46,7 +49,7 @@ function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | n
   )
   if (waiting.length === 0) return null
   return no(
-    `another image waits to be booted on ${namesOf(waiting)}`,
+    `cannot raise the format level: a new OS image waits to be booted on ${namesOf(waiting)}`,
     'let that rollout finish, or end it with `muster rollout abort`',
     true,
   )

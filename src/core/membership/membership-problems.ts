@@ -1,7 +1,7 @@
 /** Reports membership problems, such as pending approvals, too few servers and stuck disruption locks. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
-import { HOLDER_SILENT_MS, LOCK_LONG_MS } from '../base/timing.ts'
+import { HOLDER_UNREACHABLE_MS, LOCK_LONG_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import {
@@ -82,7 +82,8 @@ function delayedReplacement(plan: Plan, names: string): HostProblem[] {
   const delayMs = replaceDelayMs(plan)
   if (delayMs <= plan.settings.replaceAfterMs) return []
   const minutes = Math.round(delayMs / 60_000)
-  const text = minutes < 120 ? `${minutes} minutes` : `${Math.round(minutes / 60)} hours`
+  const text =
+    minutes < 120 ? `${minutes} minute${minutes === 1 ? '' : 's'}` : `${Math.round(minutes / 60)} hours`
   return [
     {
       code: 'server.waited-for',
@@ -106,7 +107,8 @@ const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesO
 function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.act !== null) return []
-  // A single server needs two spare agents, because automatic promotion never stops at two servers.
+  // Warn if the cluster should have more than its one server, but fewer than two agents can be promoted. muster
+  // promotes agents in pairs, to keep the number of servers odd.
   const { members, settings } = plan
   const isAlone =
     servers.length === 1 && members.length > 2 && serverTarget(settings.servers, members.length) > 1
@@ -139,7 +141,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const since = act === null ? null : lockSince(state, plan)
   if (act === null || since === null) return []
   const minutes = Math.floor((now - since) / 60_000)
-  if (act.kind !== 'remove' && now - since >= HOLDER_SILENT_MS && !isAlive(state, act.node, now)) {
+  if (act.kind !== 'remove' && now - since >= HOLDER_UNREACHABLE_MS && !isAlive(state, act.node, now)) {
     return [unreachableHolder(nameOf(plan, act.node), act, minutes)]
   }
   if (now - since < LOCK_LONG_MS) return []
@@ -156,14 +158,17 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
-    if (ageMs < HOLDER_SILENT_MS || isAlive(state, node, now)) return []
+    if (ageMs < HOLDER_UNREACHABLE_MS || isAlive(state, node, now)) return []
     const name = nameOf(plan, node)
     const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`
     return [problem('act.ghost', message, breakLockHint(name, attempt))]
   })
 }
 
-/** Returns the age of a node's rollout step, or of the oldest history entry if the step began before that. */
+/**
+ * Returns how long ago a node's OS upgrade began. If the history no longer reaches back that far, returns the age of
+ * its oldest entry as a lower bound.
+ */
 export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
   const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
   return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))
@@ -184,7 +189,7 @@ const unreachableHolder = (
 const breakLockHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
-/** Returns when the lock was acquired: the leader's timestamp, or when this node first saw the lock if earlier. */
+/** Returns when the disruption lock was taken: the time in the history, or when this node first saw it, if earlier. */
 export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act } = plan
   if (act === null) return null

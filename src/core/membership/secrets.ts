@@ -1,7 +1,7 @@
 /**
- * Manages the secrets from which the cluster's tokens are derived (rules 9 and 10). The plan contains the server
- * secret, encrypted for each server. Agents fetch a derived secret from a server, and store it encrypted. After a
- * rotation the previous secret is kept too, because nodes switch one at a time.
+ * Manages the secrets from which the cluster's tokens are derived (rules 9 and 10 of docs/protocol.md). The plan
+ * contains the server secret, encrypted for each server. Agents fetch a derived secret from a server, and store it
+ * encrypted. After a rotation the previous secret is kept too, because nodes switch one at a time.
  */
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
@@ -73,7 +73,7 @@ export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
 export const agentSecretFrom = (serverSecret: Uint8Array, generation: number): Uint8Array =>
   hkdf(sha256, serverSecret, undefined, utf8ToBytes(`muster agents ${generation}`), SECRET_BYTES)
 
-/** Derives the current and previous agent secrets. Both use the same server secret if that was never rotated. */
+/** Derives the agents' current secret, and their secret before the last token rotation, from the servers' secrets. */
 function agentSecretsFrom({ current, former }: Secrets, generation: number): Secrets {
   return {
     current: agentSecretFrom(current, generation),
@@ -135,7 +135,8 @@ function hasNewest(state: NodeState, plan: Plan): boolean {
 export function lacksSecret(state: NodeState): boolean {
   const plan = planOf(state)
   if (plan === null || state.blocked !== null) return false
-  // Without Kubernetes, the agent secret is needed only after a rotation, to derive the new network token.
+  // Agents need their secret to join Kubernetes, and to derive the new network token after a token rotation. If neither
+  // applies, the secret is not missing.
   if (!isKubernetes(plan.settings.distribution) && plan.agentGeneration === 0) return false
   if (!isMember(state) || isServer(plan, state.id)) return false
   return !hasNewest(state, plan)

@@ -1,6 +1,6 @@
 /**
  * Maintains the number of servers. The leader replaces failed servers, promotes agents and carries out removals. Both
- * the voters and the datastore must have a quorum before and after each step (rule 6).
+ * the voters and the datastore must have a quorum before and after each step (rule 6 of docs/protocol.md).
  */
 
 import { compareText, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -37,13 +37,13 @@ import {
 import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
 import { byFitness, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
+import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
-import { silentMs, trackDowntime } from './silence.ts'
 
 export interface MembershipState {
   /** The leader term that this state belongs to. The state is reset when the term changes. */
   term: Term
-  lookAt: Millis
+  checkAt: Millis
   /**
    * After an agent is promoted to server, removals and rollouts wait until this time if the number of servers is even,
    * so that a second promotion can first make the number odd.
@@ -66,7 +66,7 @@ interface Removal {
 
 export const startMembership = (now: Millis): MembershipState => ({
   term: term(0),
-  lookAt: now,
+  checkAt: now,
   growingUntil: now,
   damagedSince: new Map(),
   droppedSince: new Map(),
@@ -81,8 +81,8 @@ export function tickMembership(step: Step): void {
   if (certified === null) return
   if (state.replication.leader !== null && isServer(certified.plan, state.id))
     trackDowntime(step, certified.plan)
-  if (!isLeader(state) || now < membership.lookAt) return
-  membership.lookAt = after(step, MEMBERSHIP_MS)
+  if (!isLeader(state) || now < membership.checkAt) return
+  membership.checkAt = after(step, MEMBERSHIP_MS)
   if (membership.term !== state.replication.leaderTerm) {
     membership.term = state.replication.leaderTerm
     membership.damagedSince.clear()
@@ -193,11 +193,15 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   }))
   const first = dead.find(({ error }) => error === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
-  // Wait until the etcd learner left by a failed join is removed. Starting another join would add a new learner.
+  // A dead server cannot be removed while etcd has a learner (a joining member). Wait until the learner is gone, and
+  // start no other join, because its learner would block the removal again.
   return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
 }
 
-/** Returns the change that records that etcd dropped a server, after a delay that rules out outdated reports. */
+/**
+ * Returns the plan change for a server that the plan lists as an etcd member, but etcd does not. Returns `wait` at
+ * first, because the member list that etcd reported may be outdated.
+ */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
   if (first === undefined) return null
@@ -242,7 +246,7 @@ const servers = (plan: Plan): Member[] => plan.members.filter(({ role }) => role
 const target = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
 const isMoreThanWanted = (plan: Plan): boolean => servers(plan).length > target(plan)
 
-/** Whether to promote another agent. An odd number of servers grows only if two spare agents are available. */
+/** Whether to promote another agent. To keep the server count odd, promotion starts only with two spare agents. */
 function wantsAnother(plan: Plan, spares: number): boolean {
   const count = servers(plan).length
   return count < target(plan) && spares >= (count % 2 === 1 ? 2 : 1)
@@ -273,7 +277,7 @@ export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[]
   return servers(plan).filter(({ id, name }) => {
     const isCountedOn = plan.datastore.members.includes(id) && healthy.has(name)
     const damagedMs = now - (state.membership.damagedSince.get(id) ?? now)
-    return Math.max(silentMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isCountedOn
+    return Math.max(downtimeMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isCountedOn
   })
 }
 
@@ -325,14 +329,14 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
 
 export const LEARNER_PENDING = 'another server is still joining the datastore'
 
-/** Returns why the server cannot be removed safely (rule 6), or null if it can. */
+/** Returns why the server cannot be removed safely (rule 6 of docs/protocol.md), or null if it can. */
 export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  // Also check the heartbeat timeouts, which detect an unreachable server seconds before Raft's quorum check does.
+  // Check the quorum a second time using heartbeats, which reveal an unreachable server seconds earlier than Raft does.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
-  const silent = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
-  if (silent !== null) return `without it only ${silent.well} of ${silent.all} servers answer`
+  const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
+  if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
   if (!plan.datastore.members.includes(id)) return null
   const { datastore } = state.heartbeats.view
   if (datastore === null || !datastore.healthy) return 'the datastore is not healthy'
@@ -381,8 +385,8 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // Trust the server's absence from etcd's member list only if it was listed before, or after a delay, because an
-  // outdated list may simply predate the server's join.
+  // A server that is missing from etcd's member list may not have been removed: the list may be from before it joined.
+  // Trust the list only if it included the server earlier, or if enough time has passed for a fresh list to arrive.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
@@ -401,8 +405,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
 }
 
 /**
- * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6). This happens if another
- * server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
+ * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6 of docs/protocol.md). This
+ * happens if another server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
  */
 function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal
@@ -417,7 +421,10 @@ function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   return factsOf(state, id)?.datastore?.healthy === true && listed?.voter === true && listed.healthy
 }
 
-/** Returns the lock number of the current server removal, or null if there is none or it is unsafe right now. */
+/**
+ * Returns the number of the disruption lock under which a server is being removed. Returns null if no server is being
+ * removed, or if removing it now would break a quorum.
+ */
 export const removalUnderWay = ({ membership: { removal } }: NodeState): number | null =>
   removal?.unsafeSince === null ? removal.attempt : null
 
@@ -438,5 +445,5 @@ export function successorOf(
 
 export function membershipDeadlines(state: NodeState): Deadline[] {
   if (!isLeader(state) || planOf(state) === null) return []
-  return [{ at: state.membership.lookAt, why: 'looking after the servers' }]
+  return [{ at: state.membership.checkAt, why: 'looking after the servers' }]
 }

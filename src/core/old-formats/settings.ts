@@ -81,8 +81,8 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
 }
 
 /**
- * Copies the environment variable in which format level 15 stores `failover_after` from `source`, so that a change to
- * this setting alone does not restart k3s.
+ * Returns `k3s` with the `failover_after` value of `source`. Format level 15 stores that value in a k3s environment
+ * variable, where a difference would otherwise trigger a needless restart of k3s.
  */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
   failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))

@@ -14,8 +14,8 @@
  * - If an operator ends the rollout step during a trial, the image is kept once it is healthy, because a reboot needs a
  *   step. If a power cut booted it and the rollout was aborted, the next boot uses the previous image (`disowned`).
  *
- * A server needs a permit to drain, to reboot, and to roll back a trial, which is also a reboot (rule 6). It goes down
- * only in its maintenance window, except to roll back an unhealthy image.
+ * A server needs a permit to drain, to reboot, and to roll back a trial, which is also a reboot (rule 6 of
+ * docs/protocol.md). It goes down only in its maintenance window, except to roll back an unhealthy image.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -75,9 +75,7 @@ export type OsPhase =
    * The new image failed its trial boot. A server now needs the other servers' approval to reboot into the old image.
    */
   | 'failed'
-  /**
-   * The running image is rejected, but the rollout no longer allows a reboot. The next boot uses the previous image.
-   */
+  /** The running OS image was rejected after its rollout was aborted. The next boot uses the previous image. */
   | 'disowned'
   | 'fallen'
   /** The machine runs the desired image, but has not been healthy for long enough yet. */
@@ -111,7 +109,8 @@ const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
 export const isBeforeReboot = (phase: OsPhase): boolean => BEFORE_REBOOT.has(phase)
 
 export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
-  // If the rollback also restores the datastore, wait for Kubernetes to stop before rebooting.
+  // If an OS rollback also restores an etcd snapshot, reboot only after Kubernetes has been stopped. Otherwise the
+  // older Kubernetes would start at boot, on data from the newer version.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
   switch (osPhase(state, plan, now)) {
     case 'staged':
@@ -137,7 +136,9 @@ export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
 export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
 
-/** An image in its trial boot must also pass the checks that it can run and expose pods (rule 17). */
+/**
+ * Whether the machine can run and expose pods. This is required only during a trial boot (rule 17 of docs/protocol.md).
+ */
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
@@ -152,7 +153,8 @@ function isCalledOff(
   attempt: number,
   now: Millis,
 ): boolean {
-  // Check that a maintenance window is configured, because `isOpen` is always false just after the daemon starts.
+  // `isOpen` is false just after the daemon starts, even without a maintenance window. Ignore it if no window is
+  // configured, or a daemon restart would cancel the upgrade.
   const isOutOfHours = policy.window !== null && !isOpen
   if (!isOutOfHours && state !== 'aborted') return false
   return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
@@ -169,8 +171,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
 }
 
 /**
- * Whether this node still heard the leader {@link LEADER_QUORUM_MS} after becoming healthy. A leader without a majority
- * steps down within that time, so this rules out a new OS image that cuts both off from the other servers.
+ * Whether this node is the leader, or has heard from the leader at least {@link LEADER_QUORUM_MS} after becoming
+ * healthy. A leader without a majority steps down within that time, so this proves contact with a majority of servers.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
@@ -197,7 +199,7 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
   if (isUnwanted) return ROLLOUT_ABORTED_REASON
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
-  return `not healthy ${minutes} minutes after its boot: ${healthError(state, plan)}`
+  return `not healthy ${minutes} minute${minutes === 1 ? '' : 's'} after its boot: ${healthError(state, plan)}`
 }
 
 export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this machine went down for it'
@@ -205,19 +207,19 @@ export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this mach
 const isOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs
 
-/** Whether the trial image comes from an earlier rollout step, and is not the image that this rollout wants. */
+/** Whether the OS image that is being test-booted is left over from an earlier upgrade, and is no longer wanted. */
 export const isLeftover = (
   { target, isBack }: OsRollout,
   attempt: number,
   { trial, digest }: { readonly trial: number | null; readonly digest: string | null },
 ): boolean => trial !== attempt && (isBack || !isImageOf(target, digest))
 
-/** Whether the new image was booted by accident, such as a power cut, and its rollout has been aborted. */
+/** Whether an unplanned reboot, such as a power cut, started the OS image of an aborted rollout. */
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Whether the node still runs the image that is being rolled back, although it is recorded as rolled back. That image
- * must not be made permanent, so that the machine can still return to the previous image.
+ * Whether the cluster state lists this node as rolled back, although the node still runs the unwanted OS image. That
+ * image must not be made permanent, so that the node can still return to the previous image.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

@@ -30,7 +30,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
-/** Returns a hint to end a lost machine's rollout step, which never times out and blocks all other operations. */
+/** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
 export const lostText = (plan: Plan): string =>
   isOsUnderWay(plan) ? `end the rollout step of the lost machine with ${osBreakText(plan)}, then ` : ''
 
@@ -38,7 +38,7 @@ export const lostText = (plan: Plan): string =>
 export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
   snapshot?.node == null
     ? ''
-    : `; the snapshot ${snapshot.name} on ${nameOf(plan, snapshot.node)} has the datastore from before`
+    : `; the snapshot ${snapshot.name} on ${nameOf(plan, snapshot.node)} has the datastore from before the rollout`
 
 function restoring(plan: Plan, os: OsRollout): HostProblem[] {
   const { restore } = os
@@ -60,7 +60,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         code,
         severity: 'warning',
         message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: Kubernetes accepts no changes until the restore finishes`,
-        hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels it and uses another server’s data`,
+        hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels the restore and rebuilds the datastore from another server’s data`,
       },
     ]
   const left = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
@@ -105,7 +105,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
           : 'fix the cause of the failure before the rollout’s deadline, or this machine rolls back to its previous image',
     })
   }
-  // A failed upgrade is no longer a problem once the whole cluster is rolling back.
+  // Warn that this machine fell back to its previous OS image, unless the whole cluster is being rolled back anyway.
   if (facts.fallback !== null && facts.trial === null && !isBack) {
     problems.push({
       code: 'os.fell-back',
@@ -128,13 +128,13 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `this machine still runs an unconfirmed OS image, although its rollout step is over: ${isRejected ? 'it has been rejected' : 'it is kept if it proves healthy'}`,
+      message: `this machine still runs an unconfirmed OS image, although its rollout step is over: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
       hint: 'if the image is rejected, reboot this machine to return to the previous image, but only while the other servers are healthy',
     },
   ]
 }
 
-/** Warns about a server that cannot roll back its failed image, because the quorum may depend on the server. */
+/** Warns that this server's new OS image has failed, but rebooting into the old image could break the quorum. */
 function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
   if (trialSince === null || now < trialEnd(state, now) + ISOLATED_MS) return []
@@ -146,8 +146,8 @@ function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): 
     {
       code: 'os.kept-on-trial',
       severity: 'warning',
-      message: `${osTargetText(os)} is not healthy on this machine after its trial, but the cluster may need this server until ${others} ${unwell.length === 1 ? 'is' : 'are'} healthy and reachable`,
-      hint: 'bring the other servers back online, and this server returns to its previous image automatically; `reboot` here rolls back immediately, but may stop Kubernetes in the whole cluster meanwhile',
+      message: `${osTargetText(os)} failed its trial boot on this server; to protect the quorum, the rollback waits until ${others} ${unwell.length === 1 ? 'is' : 'are'} healthy and reachable`,
+      hint: 'bring the other servers back online; this server then rolls back automatically. To roll back now, run `reboot` here, which may interrupt Kubernetes in the whole cluster',
     },
   ]
 }

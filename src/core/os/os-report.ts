@@ -21,7 +21,8 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     fetched,
     open: isOpen,
     trial,
-    // Report a rejected OS image as unhealthy, so that the leader schedules the reboot that rolls it back.
+    // Report the machine as unhealthy while it runs an OS image that it has rejected (`isLeaving`). Otherwise the
+    // leader would expect it to keep the image, and would not schedule the reboot into the previous one.
     healthy: isSteady(state, now) && !facts.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,
@@ -29,7 +30,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
   }
 }
 
-/** Returns the number of the rollout that this machine is ready for (`staged`), and any problem in preparing. */
+/** Returns the number of the OS rollout whose image is ready to boot (`staged`), and any error in staging it. */
 export function osReadiness({ os }: Plan, facts: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
   const { problem } = facts
   if (os === null || !os.isBack) return { staged: facts.staged, problem }

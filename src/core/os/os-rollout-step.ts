@@ -1,4 +1,4 @@
-/** Performs this node's step of an OS image rollout (rule 7). os-phase.ts defines the phases. */
+/** Performs this node's step of an OS image rollout (rule 7 of docs/protocol.md). os-phase.ts defines the phases. */
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
@@ -25,8 +25,8 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // The previous daemon process may have begun a rollback without the servers' approval, so assume that a reboot is
-  // near.
+  // If the daemon starts and finds an OS rollback in progress, assume that the machine is about to reboot. This keeps
+  // it from approving another server's reboot at the same time.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -50,7 +50,7 @@ export function tickOsRolloutStep(step: Step): void {
   signReboot(step)
 }
 
-/** Returns what the host layer should do with the A/B slots, or null if it must not touch them. */
+/** Returns the desired state of this machine's A/B slots, or null if the slots must be left alone. */
 export function osOrder(step: Step): OsOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -81,8 +81,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // Both `rest` and `stage` cancel the boot of the new image and uncordon the node, which would otherwise stay
-    // drained.
+    // The OS upgrade is cancelled. Both `rest` and `stage` uncordon the node and keep the new image from booting.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -110,8 +109,8 @@ const CHANGED =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
 /**
- * Whether a mutable tag gave this machine a different OS image than the first upgraded machine with the same
- * repositories.
+ * Whether this machine received different OS content than the first machine that upgraded from the same repositories.
+ * This happens if the repositories change during the rollout.
  */
 function hasDifferentImage(
   { heartbeats }: NodeState,
@@ -135,14 +134,15 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
 }
 
 /**
- * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval. An agent only
- * needs to reach the leader, and not even that for a rollback, because the new image may have broken its network.
+ * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval, and an agent
+ * must reach the leader. An agent may roll back without a leader, because the new image may have broken its network.
  */
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // `step` need not be checked, because permits.ts discards an approval that was given for a different operation.
+  // The servers' approval is always for the current operation (drain, reboot or rollback), because permits.ts discards
+  // it when the operation changes. Comparing the disruption lock number is therefore enough.
   return state.acts.permitted === act.attempt
 }
 

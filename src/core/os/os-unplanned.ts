@@ -1,11 +1,11 @@
 /**
- * Manages a node's A/B slots when no rollout controls them.
+ * Decides whether to keep a test-booted OS image when no rollout controls the node's A/B slots.
  *
- * - A node that is blocked from its start rolls back when the trial expires. The trial image may be the cause, if it
- *   reports other hardware or does not mount the state disk. No permit is needed, because the node signs nothing and
- *   its datastore did not start in this boot.
- * - A node that was reset during its rollout step may now be in a cluster without a rollout. It keeps a trial image
- *   once it is healthy, and cancels a pending trial boot, or a later power cut would boot another system.
+ * - If the node cannot use its stored state at startup, it rolls back when the trial boot expires. The new image may be
+ *   the cause, for example by not mounting the state disk. The other servers need not approve this reboot, because the
+ *   node does not vote and has not started its datastore.
+ * - A node that was reset during an upgrade may have joined a cluster that has no rollout. It keeps a running new image
+ *   once it is healthy. It deselects an image that has not booted yet, or a later power cut would boot that image.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -15,7 +15,7 @@ import { DEFAULT_POLICY, type OsFacts, type OsOrder } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
-/** The problems that block a node from its start until it reboots or an operator intervenes. */
+/** The problems that are detected at startup, and that disable a node until a reboot or a manual fix. */
 const SINCE_START: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
 export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | null {

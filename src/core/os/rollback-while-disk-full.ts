@@ -28,7 +28,8 @@ import { takeOsFacts } from './os-rollout-step.ts'
  */
 export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readonly Event[]): OsOrder | null {
   const { state, now } = step
-  // Apply only the latest report of each kind, because replaying an older one could restart the trial boot's timer.
+  // Apply only the newest queued report of each kind. The reports stay queued, so applying outdated OS reports on every
+  // call could keep restarting the timeout after which the new image is rolled back.
   const os = waiting.findLast((event) => event.kind === 'os')
   const distribution = waiting.findLast((event) => event.kind === 'distribution')
   const mesh = waiting.findLast((event) => event.kind === 'mesh')
@@ -39,14 +40,14 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const trial = state.os.facts?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
   watchDatastoreLeader(state, plan, now)
-  // The machine counts as unhealthy, because it cannot send messages.
+  // Evaluate the new OS image as if the machine were unhealthy, because with a full disk the daemon sends no messages.
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
-  // Record the rollback, so that this server approves no other server's reboot if its disk recovers before it goes
-  // down.
+  // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.
   state.os.selfRollbackAt = now
-  // Forget the desired OS state that was last sent, so that it is sent to the host layer again once the disk recovers.
+  // This rollback bypasses the cache of the last desired slot state. Clear the cache, so that the regular desired state
+  // is sent again once the disk accepts writes.
   state.lastOrders.os = ''
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

@@ -30,8 +30,8 @@ export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boole
   a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
 
 /**
- * Returns the settings after a cancelled restore, with no manifests if the restore had replaced them. The datastore may
- * now hold old or restored data, and manifests that do not match it would make k3s or k0s delete objects.
+ * Returns the settings to use after a restore is cancelled. Manifests from the backup are dropped, because they may not
+ * match the remaining data, and k3s or k0s would then delete objects.
  */
 export const settingsAfterCancelledRestore = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null
@@ -45,26 +45,26 @@ export const changedManifests = (
 ): readonly Manifest[] | null =>
   k3s === null || manifests === undefined || isSameSet(manifests, manifestsOf(k3s)) ? null : manifests
 
-export function backupError(plan: Plan, node: NodeId): { fault: string; hint: string } | null {
+export function backupError(plan: Plan, node: NodeId): { message: string; hint: string } | null {
   const { settings, datastore } = plan
   if (settings.distribution === 'none')
-    return { fault: 'this cluster has no datastore', hint: 'there is nothing to restore' }
+    return { message: 'this cluster has no datastore', hint: 'there is nothing to restore' }
   if (settings.k3s?.external === true)
     return {
-      fault: 'the datastore is outside the cluster',
+      message: 'the cluster uses an external datastore',
       hint: 'restore the external datastore with its own tools',
     }
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan) || plan.os?.restore != null)
-    return { fault: 'a rollout is under way', hint: 'let the rollout finish: see `muster rollout status`' }
+    return { message: 'a rollout is under way', hint: 'let the rollout finish: see `muster rollout status`' }
   if (datastore.clusterId === null && datastore.remains === null)
     return {
-      fault: 'there is no datastore yet that the backup could replace',
+      message: 'there is no datastore yet that the backup could replace',
       hint: 'wait until `muster status` shows that the cluster is ready, then repeat the command',
     }
   const having = havingData(plan)
   if (isServer(plan, node) && having.includes(node)) return null
   return {
-    fault: `${nameOf(plan, node)} is not a member of the datastore`,
+    message: `${nameOf(plan, node)} is not a member of the datastore`,
     hint: `run the command on a member: ${having.map((id) => nameOf(plan, id)).join(', ')}`,
   }
 }

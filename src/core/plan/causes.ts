@@ -28,9 +28,7 @@ export const outcomeSchema = z.strictObject({
 })
 export type LockOutcome = z.infer<typeof outcomeSchema>
 
-/**
- * A machine's signed statement that it gives up its rollout step: it is healthy, and will not restart for that step.
- */
+/** A machine's signed statement that it has postponed its rollout step, and will not restart for now. */
 export const declineSchema = z.strictObject({
   act: ownLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
@@ -51,11 +49,11 @@ export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** Sets a new cluster's format level, and the settings that the older format of its initial state could not store. */
+  /** Sets a new cluster's data format level, and adds the settings that the bootstrap format cannot store. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
-  /** Another attempt to rebuild the datastore. */
+  /** Retries the datastore rebuild on this server. */
   z.strictObject({ kind: z.literal('reset'), node: nodeIdSchema }),
   /** Restores the datastore from the snapshot taken before a rollout, on the server that has the snapshot. */
   z.strictObject({ kind: z.literal('restore'), node: nodeIdSchema }),
@@ -65,13 +63,13 @@ const causeKinds = [
   z.strictObject({ kind: z.literal('promote'), sealed: sealedSecretSchema }),
   /** Starts removing a dead server, or a revoked server whose removal was interrupted. */
   z.strictObject({ kind: z.literal('remove'), node: nodeIdSchema, why: z.enum(['dead', 'revoked']) }),
-  /** The datastore no longer lists this server. */
+  /** Records that a server has been removed from the datastore's member list. */
   z.strictObject({ kind: z.literal('datastore-left'), node: nodeIdSchema, attempt: countSchema }),
   /** Completes the removal of a server. */
   z.strictObject({ kind: z.literal('left'), node: nodeIdSchema, attempt: countSchema }),
   /** Cancels the removal of a server that the other servers still need. */
   z.strictObject({ kind: z.literal('stay'), node: nodeIdSchema, attempt: countSchema }),
-  /** A machine with a new identity gets its old name back. */
+  /** Gives a reset or replacement machine the name of the former member that it replaces. */
   z.strictObject({ kind: z.literal('rename'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('command'),
@@ -81,17 +79,18 @@ const causeKinds = [
     records: z.array(signedRecordSchema).max(2),
     /** For a promotion: the servers' secret, encrypted for the new server. */
     sealed: sealedSecretSchema.nullable(),
-    /** For an upgrade: Kubernetes' version in the servers' current image. */
+    /** The Kubernetes version in the servers' current OS image. Used only by the upgrade command. */
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
     /**
-     * Set if the command applies manifest changes at once, without a rollout. Only entries from 0.1.0 clusters lack it.
+     * Makes a configuration change apply its manifests immediately, without a rollout. It is absent in configuration
+     * changes from muster 0.1.0.
      */
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
-  // The etcd heartbeat interval (changes/etcd-heartbeat.ts).
+  // Changes the etcd heartbeat interval (changes/etcd-heartbeat.ts).
   z.strictObject({ kind: z.literal('pace'), heartbeatMs: countSchema }),
   // Settings rollouts (changes/settings-rollout.ts). A `turn` is an agent's rollout step.
   z.strictObject({ kind: z.literal('upgrade'), node: nodeIdSchema }),
@@ -121,9 +120,9 @@ const causeKinds = [
     number: countSchema,
     reason: z.string().min(1).max(400),
   }),
-  // The result of a guarded command (changes/guarded-command.ts).
+  // The result of a `muster run` command (changes/guarded-command.ts).
   z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
-  // Command rollouts (changes/command-rollout.ts). An `errand` is a guarded command.
+  // Rollouts of `muster run --all` (changes/command-rollout.ts). `errand` runs the command on one node.
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('errand-halt'),
@@ -132,7 +131,7 @@ const causeKinds = [
     reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
-  /** Records that a server rebooted without the disruption lock, at plan index `since`. */
+  /** Records that a server rebooted without holding the disruption lock. `since` is the plan index at the reboot. */
   z.strictObject({ kind: z.literal('unguarded'), node: nodeIdSchema, since: countSchema }),
 ] as const
 
@@ -238,7 +237,7 @@ export const signRebootResult = (
 
 /**
  * Whether a signed reboot result is valid for the current disruption lock. A successful upgrade must report the new
- * image's digest, and a successful rollback must report any other digest (rule 7).
+ * image's digest, and a successful rollback must report any other digest (rule 7 of docs/protocol.md).
  */
 function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResult): boolean {
   return (

@@ -40,7 +40,8 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     const { errand, ...changed } = { ...plan, ...changes }
     return {
       ...changed,
-      // Omit the key if the value is undefined, because the key would change the plan's hash.
+      // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
+      // hashed.
       ...(errand !== undefined && { errand }),
       history: [...changed.history, { ...line, ...newVersion(plan, changed) }].slice(-HISTORY_MAX),
     }
@@ -140,7 +141,7 @@ const givenBy = (what: Cause['what']): Plan['history'][number]['by'] =>
     ? { who: authorOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
     : null
 
-/** Names a command's author. A signed command shows its key, because the forwarding node could claim any name. */
+/** Returns a command's author. For a signed command this is the key, because the user name can be forged. */
 const authorOf = ({ who, operator }: OrderedCommand): string =>
   operator === null ? who : `operator …${operator.operator.slice(-8)}`
 

@@ -1,4 +1,7 @@
-/** Authorises commands (rule 9). They must come from a server or be signed by an operator; a token is not enough. */
+/**
+ * Authorises commands (rule 9 of docs/protocol.md). They must come from a server or be signed by an operator; a token
+ * is not enough.
+ */
 import type { Crypto } from '../base/crypto.ts'
 import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
@@ -13,7 +16,7 @@ export function authorityError(
     if (isServer(plan, origin)) return null
     const servers = plan.voters.map((voter) => nameOf(plan, voter)).join(', ')
     return {
-      message: 'the command was not given on a server',
+      message: 'the command is unsigned, and was not run on a server',
       hint: `run the command on a server (${servers}), or sign it with an operator key`,
     }
   }

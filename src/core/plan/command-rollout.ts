@@ -21,14 +21,14 @@ export const guardedCommandSchema = z.strictObject({
       error: `the command has more than ${WORDS_MAX} characters`,
     })
     .refine((words) => words[0] !== '' && !words.some((word) => word.includes('\0')), {
-      error: 'this is not a command',
+      error: 'the command is empty or contains a NUL character',
     }),
-  /** The command reboots the machine, and is done only after that. */
+  /** True if the command reboots the machine, and so counts as complete only after the reboot. */
   reboots: z.boolean(),
   drains: z.boolean(),
   /** The rollout halts if a machine is not healthy again within this time. */
   timeoutMs: z.number().int().min(TIMEOUT_MIN_MS).max(TIMEOUT_MAX_MS),
-  /** Run the command even if the cluster loses its quorum while a server is down (rule 6). */
+  /** Run the command even if the cluster loses its quorum while a server is down (rule 6 of docs/protocol.md). */
   acceptDowntime: z.boolean(),
 })
 
@@ -47,7 +47,7 @@ export const commandRolloutSchema = guardedCommandSchema.extend({
 })
 export type CommandRollout = z.infer<typeof commandRolloutSchema>
 
-/** Tells the host layer to request permission (`errand.begin`), run the command and report the result. */
+/** A `muster run --all` command that this machine must run once the servers have approved it. */
 export interface GuardedCommandOrder {
   readonly attempt: number
   readonly words: readonly string[]

@@ -1,6 +1,6 @@
 /**
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
- * signature (rule 9). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
+ * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
  */
 import * as z from 'zod'
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
@@ -47,7 +47,8 @@ const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
 )
 
 /**
- * Returns the settings that differ. A change to `operators` also includes `readers`, which it would otherwise clear.
+ * Returns the changed settings. `readers` is always sent with `operators`, because sending `operators` alone would
+ * clear the read-only keys.
  */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
@@ -77,13 +78,16 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('demote'), node: wordSchema }),
   /** Forcibly releases a disruption lock, whatever its holder is doing. */
   z.strictObject({ verb: z.literal('act-break'), attempt: countSchema }),
-  /** Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6). */
+  /**
+   * Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6 of
+   * docs/protocol.md).
+   */
   z.strictObject({ verb: z.literal('act-run'), node: wordSchema, acceptDowntime: z.boolean() }),
   guardedCommandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
     settings: settingsChangeSchema,
-    /** Restart servers even if too few remain to keep the cluster available (rule 6). */
+    /** Restart servers even if too few remain to keep the cluster available (rule 6 of docs/protocol.md). */
     acceptDowntime: z.boolean(),
     /** The operator has confirmed a downgrade of k3s or k0s. */
     allowDowngrade: z.literal(true).optional(),
@@ -128,7 +132,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     /** Targets the OS image rollout, even if another rollout is also in progress. */
     kind: z.literal('os').optional(),
     limits: limitsSchema.optional(),
-    /** Roll back without a restore, although the older Kubernetes may be unable to read the datastore. */
+    /** Rolls back the OS but keeps the current datastore, although the older Kubernetes may be unable to read it. */
     keepDatastore: z.literal(true).optional(),
     /** Also restore the datastore snapshot from before the rollout. Writes since the snapshot are lost. */
     restoreSnapshot: z.literal(true).optional(),

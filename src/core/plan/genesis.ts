@@ -43,11 +43,11 @@ export const clusterSettingsSchema = z.strictObject({
   k3s: kubernetesSettingsSchema.nullable(),
   /** The cluster's shared (virtual) IP address, which one server holds at a time. */
   address: z.union([z.ipv4(), z.ipv6()]).optional(),
-  /** How long a machine may be unreachable before failover (failover/lost-machines.ts). 0 or absent: never. */
+  /** How long a machine may be unreachable before its pods are failed over. 0 or absent disables failover. */
   failoverAfterMs: countSchema.optional(),
-  /** How often local volumes are backed up (features/volumes/core/jobs.ts). 0 or absent: never. */
+  /** The interval between backups of local volumes. 0 or absent disables these backups. */
   volumeBackupsMs: countSchema.optional(),
-  /** The heartbeat interval of plain etcd, which the leader sets if the default is too short for the latency. */
+  /** The heartbeat interval in an etcd-only cluster. The leader sets it if the latency between servers is high. */
   etcdHeartbeatMs: countSchema.optional(),
 })
 
@@ -72,7 +72,7 @@ export const genesisSchema = z.strictObject({
   networkId: digestSchema,
   expect: expectSchema,
   settings: clusterSettingsSchema.refine((settings) => levelNeeded('settings', settings) === FIRST_LEVEL),
-  /** Sorted by ID. */
+  /** The initial members, sorted by ID. */
   members: z.array(memberSchema).min(1).max(FOUNDERS_MAX),
   /** The servers, sorted by ID. */
   voters: z.array(nodeIdSchema).min(1).max(7),
@@ -93,7 +93,7 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** How many more nodes than expected may take part in bootstrap without the risk of forming two clusters. */
+/** Returns how many machines more than expected may take part in bootstrap without the risk of forming two clusters. */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
 /** The number of nodes needed to form a cluster: a majority of the expected nodes plus the tolerated extra node. */
@@ -110,7 +110,7 @@ export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
   return id
 }
 
-/** Returns a node's sort key: a hash of the network ID and node ID, independent of what the node claims. */
+/** Returns a node's sort key, which is a hash of the network ID and the node ID. */
 export const rankOf = (crypto: Crypto, networkId: Digest, id: NodeId): string =>
   crypto.hash(statement('rank', networkId, id))
 

@@ -1,4 +1,6 @@
-/** Allocates mesh addresses from a counter in the plan, so that no address is ever reused (rule 5). */
+/**
+ * Allocates mesh addresses from a counter in the plan, so that no address is ever reused (rule 5 of docs/protocol.md).
+ */
 import { ipv4FromNumber, ipv4ToNumber } from '../base/ipv4.ts'
 import type { Claim } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'

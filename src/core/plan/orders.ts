@@ -77,16 +77,13 @@ export type DistributionOrder =
        * Counts the attempts to create or rebuild the datastore, from 1. The data on disk is marked with this number.
        */
       readonly epoch: number
-      /**
-       * The number (`epoch`) of the attempt that created the datastore. A rebuild never uses data from an earlier
-       * attempt.
-       */
+      /** The attempt number (`epoch`) at which the datastore was created. Data from earlier attempts is never used. */
       readonly made: number
       readonly genesis: Digest
       readonly self: DatastoreMember
       readonly members: readonly DatastoreMember[]
       readonly clusterId: string | null
-      /** The names of the etcd members to remove, even if they vote. The list is empty except on muster's leader. */
+      /** The names of the etcd members to remove, including voting members. Only muster's leader removes members. */
       readonly gone: readonly string[]
       /** The names of etcd learners to remove, because their join was aborted. */
       readonly evict: readonly string[]
@@ -106,9 +103,7 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   /** What to do with the datastore, as described in {@link DistributionOrder}. Agents get only `run` or `stop`. */
   readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
   readonly epoch: number
-  /**
-   * The number (`epoch`) of the attempt that created the datastore. The join tokens depend on it, even after a rebuild.
-   */
+  /** The attempt number (`epoch`) at which the datastore was first created. Join tokens are derived from it. */
   readonly made: number
   readonly genesis: Digest
   readonly self: DatastoreMember
@@ -118,6 +113,8 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly servers: readonly DatastoreMember[]
   /** The cluster's shared address, which the server certificates must also list. */
   readonly address?: string
+  /** The names of all machines. Only the leader gets them, and only once the datastore has been restored or rebuilt. */
+  readonly machines?: readonly string[]
   /** The SHA-256 of the server CA from `/cacerts`, which join tokens pin. */
   readonly clusterId: string | null
   /** Names of removed machines. Their Kubernetes Nodes are deleted, unless a current member has the same name. */
@@ -127,23 +124,20 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly secret: Uint8Array | null
   /** The 32-byte secret from which the agent token is derived. Null until this node knows it. */
   readonly agentSecret: Uint8Array | null
-  /** During a rotation, the secret that other nodes may be using. The host layer tries it if k3s rejects `secret`. */
+  /** The old or new server secret during a token rotation. It is the fallback if k3s rejects `secret`. */
   readonly otherSecret: Uint8Array | null
   readonly otherAgentSecret: Uint8Array | null
-  /** Whether the host layer must replace the k3s tokens that were derived from `otherSecret` and `otherAgentSecret`. */
+  /** Whether this machine must rotate the k3s tokens, replacing those derived from the previous secrets. */
   readonly renews: boolean
-  /**
-   * The settings to run with. They list manifests only on servers, where {@link ManifestsOrder} says when to apply
-   * them.
-   */
+  /** The k3s or k0s settings for this machine. Only the settings for servers include manifests. */
   readonly settings: KubernetesSettings
-  /** The settings revision. A change restarts k3s, unless both revisions are equivalent on this machine. */
+  /** The revision number of the settings. k3s restarts if a new revision changes this machine's configuration. */
   readonly revision: number
   /** The version to run, or null to run whichever binary is installed. */
   readonly version: string | null
   /**
-   * The settings whose binary and images must be downloaded and verified in advance, while the old version still runs.
-   * The node reports `prepared` when it has them. Any missing files of the current `settings` are fetched first.
+   * The upcoming settings, whose binary and images are downloaded and verified while the old version still runs. Files
+   * that the current settings need are downloaded first.
    */
   readonly prepare: { readonly revision: number; readonly settings: KubernetesSettings }
   /** The name of a datastore snapshot that the host layer must take, unless it is already on this disk. */
@@ -184,7 +178,7 @@ export interface DistributionFacts {
   /** The settings revision whose files are on disk and verified. */
   readonly prepared: number | null
   readonly snapshot: string | null
-  /** The last committed log index that this datastore member knows. Null if unknown, or while there is a quorum. */
+  /** The last committed Raft index of this etcd member. It is reported only while etcd has no quorum. */
   readonly logIndex: number | null
   readonly problems: readonly HostProblem[]
 }
@@ -198,8 +192,8 @@ export interface ManifestsOrder {
   /** The names of the manifests to apply. All other manifests are withdrawn. */
   readonly due: readonly string[]
   /**
-   * Until when, on the monotonic clock, manifests may be applied or deleted. Null forbids both, because this server's
-   * cluster state may be outdated.
+   * The monotonic time until which this server may apply or delete manifests. Null if the server must not change
+   * manifests, because its cluster state may be outdated.
    */
   readonly until: Millis | null
 }
@@ -209,11 +203,11 @@ export interface AddressOrder {
   readonly number: number
   readonly address: string | null
   /**
-   * Whether to configure the address, and until when on the monotonic clock. `as-is` leaves an address that the
-   * previous daemon process configured in place until it expires.
+   * Whether this machine should hold the shared IP address, and until what monotonic time. `as-is` keeps an address
+   * that was configured before the daemon restarted, until the address expires.
    */
   readonly hold: { readonly until: Millis } | 'no' | 'as-is'
-  /** No server has held the address recently, so any host that answers for it is outside the cluster. */
+  /** True if no server has held the shared IP recently, so a host that answers on it is an address conflict. */
   readonly isNew: boolean
 }
 
@@ -222,7 +216,7 @@ export interface AddressFacts {
   /** This machine is in the shared address's subnet, and no other host answers for the address. */
   readonly canHold: boolean
   readonly isSet: boolean
-  /** The `number` of the last {@link AddressOrder} after which the address was no longer configured on this machine. */
+  /** The sequence number of the last {@link AddressOrder} for which this machine confirmed releasing the address. */
   readonly done: number
   /** Set if the machine's own address in the shared address's subnet comes from DHCP. */
   readonly isLeased?: true

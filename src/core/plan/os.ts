@@ -1,4 +1,7 @@
-/** Defines the stored state of OS image rollouts, and the observed and desired A/B slots (rules 6 and 7). */
+/**
+ * Defines the stored state of OS image rollouts, and the observed and desired A/B slots (rules 6 and 7 of
+ * docs/protocol.md).
+ */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
@@ -49,9 +52,9 @@ export const policySchema = z.strictObject({
   /** How many machines are upgraded first, one at a time. The rollout then pauses for an operator to check them. */
   canary: z.number().int().min(0).max(64),
   maxUnavailable: z.number().int().min(1).max(64),
-  /** Reboot servers even if the cluster loses its quorum meanwhile (rule 6). */
+  /** Reboot servers even if the cluster loses its quorum meanwhile (rule 6 of docs/protocol.md). */
   acceptDowntime: z.boolean(),
-  /** A machine falls back to its previous image if it is not healthy this long after booting the new image. */
+  /** The time that a machine has to become healthy on the new image, before it falls back to the previous image. */
   healthDeadlineMs: z.number().int().min(30_000).max(86_400_000),
   /** Take a datastore snapshot first, for images that change the minor version of Kubernetes. */
   snapshot: z.boolean(),
@@ -60,7 +63,7 @@ export const policySchema = z.strictObject({
 })
 export type RolloutPolicy = z.infer<typeof policySchema>
 
-/** The parts of the policy that an operator may change during a rollout. */
+/** The options of an OS rollout that an operator may change while it is in progress. */
 export const limitsSchema = policySchema
   .pick({ maxUnavailable: true, acceptDowntime: true, healthDeadlineMs: true, window: true })
   .partial()
@@ -118,10 +121,11 @@ export type OsRollout = z.infer<typeof osSchema>
 export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean =>
   digest !== null && images.some((image) => image.digest === digest)
 
-/** Identifies what a machine actually received for an image with a mutable tag. */
+/** Identifies the OS content that a machine installed from a source that can change, such as a mutable tag. */
 export interface ImageOrigin {
   /**
-   * Identifies the repositories and CPU architecture. Two machines' images are comparable only if this value is equal.
+   * Identifies the repositories and CPU architecture that an OS image was installed from. Machines are expected to have
+   * identical images only if this value is equal.
    */
   readonly repositories: string
   /** A fingerprint of the content, which is equal on machines that received the same image. */
@@ -134,8 +138,8 @@ export const versionFrom = (version: string, { repositories, offer }: ImageOrigi
   `${version}${ORIGIN}${repositories} ${offer}`
 
 /**
- * Parses the repositories and content fingerprint that a machine appends to its OS version if the image has a mutable
- * tag. Returns null if nothing is appended.
+ * Parses where a machine's OS image came from, and its content fingerprint. A machine appends both to its reported OS
+ * version if the image source can change, such as a mutable tag. Returns null if nothing is appended.
  */
 export function originIn({ version }: OsRelease, reported: string | null): ImageOrigin | null {
   const start = `${version ?? ''}${ORIGIN}`
@@ -145,8 +149,8 @@ export function originIn({ version }: OsRelease, reported: string | null): Image
 }
 
 /**
- * Whether a machine runs the desired OS image. In a rollback, that is any image other than the one being rolled back,
- * even one without a digest, provided that the machine reports which slot it booted.
+ * Whether a machine runs the desired OS image. During a rollback, any image except the rolled-back image is accepted,
+ * provided that the machine reports its boot slot.
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
@@ -194,7 +198,7 @@ export const osBreakText = (plan: Plan): string =>
 
 /** The highest data format levels that the muster releases in the inactive OS slots are known to support. */
 export const slotLevelsSchema = z.object({
-  /** The format level of the slot that a fallback or rollback would boot. */
+  /** The highest data format level that muster supports in the OS slot which a rollback would boot. */
   fallback: levelSchema,
   /** The format level of the recovery system, or null if there is no recovery system. */
   recovery: levelSchema.nullable(),
@@ -209,10 +213,10 @@ export interface OsFacts {
     readonly digest: string | null
     readonly version: string | null
   }
-  /** The number of the rollout whose image is verified and in the inactive slot, or is already running. */
+  /** The number of the rollout whose OS image this machine has written to its inactive slot, or is already running. */
   readonly staged: number | null
   readonly isReversible: boolean
-  /** The format levels that muster in the inactive OS slots supports. Absent if the slots cannot be read. */
+  /** The data format levels that the muster binaries in the inactive OS slots support. Absent if unknown. */
   readonly levels?: SlotLevels
   /** The progress of the image download, updated in coarse steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
@@ -220,7 +224,7 @@ export interface OsFacts {
   readonly isOpen: boolean
   /** The number of the rollout step for which the node is drained and the new image is selected for the next boot. */
   readonly drained: number | null
-  /** The number of the rollout step whose image is selected for the next boot, even if a power cut causes that boot. */
+  /** The number of the rollout step whose OS image is selected for the next boot, or null if there is none. */
   readonly armed: number | null
   readonly armedVersion: string | null
   /** The number of the rollout step whose image is running in a trial boot, and has not been made permanent yet. */
@@ -277,12 +281,9 @@ export interface OsOrder {
   readonly window: string | null
   readonly step:
     | { readonly kind: 'wait' }
-    /**
-     * Uncordon the node and cancel any pending trial boot. Then download, verify and write the image to the inactive
-     * slot.
-     */
+    /** Download and verify the image, and write it to the inactive slot. Any cordon or pending trial boot is undone. */
     | { readonly kind: 'stage' }
-    /** Only undo an unfinished rollout step: remove muster's cordon, and cancel the trial boot. */
+    /** Install nothing, and undo any preparation for an OS upgrade: uncordon the node and deselect the new image. */
     | { readonly kind: 'rest' }
     /** Select the target image for one trial boot, then drain the node. */
     | { readonly kind: 'drain'; readonly attempt: number }

@@ -60,7 +60,7 @@ function linesSince(last: Plan['history'][number] | undefined, lines: Plan['hist
 
 const made = new WeakMap<Plan, Map<Digest, PlanPatch | null>>()
 
-/** Caches a received patch, so that this node can forward it. */
+/** Caches the diff from which a received plan was built, so that this node can send the same diff to its peers. */
 export function keepPatch(plan: Plan, patch: PlanPatch): void {
   made.set(plan, new Map([[patch.base, patch]]))
 }

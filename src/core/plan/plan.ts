@@ -33,9 +33,7 @@ import { settingsRolloutSchema } from './settings-rollout.ts'
 
 export const HISTORY_MAX = 64
 
-/**
- * How many unexpired command IDs the cluster state stores to detect replays. While the list is full, new commands wait.
- */
+/** The maximum number of recent command IDs stored to detect replays. At this limit, new commands are refused. */
 export const COMMANDS_MAX = 64
 
 export const stageSchema = z.enum([
@@ -54,7 +52,7 @@ export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboo
 
 /**
  * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the
- * cluster carries the same ID (rule 8).
+ * cluster carries the same ID (rule 8 of docs/protocol.md).
  */
 export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
@@ -65,12 +63,12 @@ const lockSchema = z.discriminatedUnion('kind', [
     /** The lock's number, which is unique within a cluster generation. */
     attempt: countSchema,
   }),
-  /** The lock for a guarded command, which may take its node down (changes/guarded-command.ts). */
+  /** The disruption lock for a `muster run` command, which may take its node down (changes/guarded-command.ts). */
   z.strictObject({
     kind: z.literal('run'),
     node: nodeIdSchema,
     attempt: countSchema,
-    /** The server may go down even if the cluster loses its quorum meanwhile (rule 6). */
+    /** The server may go down even if the cluster loses its quorum meanwhile (rule 6 of docs/protocol.md). */
     acceptDowntime: z.boolean(),
   }),
   z.strictObject({
@@ -85,8 +83,8 @@ const lockSchema = z.discriminatedUnion('kind', [
 export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
 /**
- * Returns the display name of a disruption lock's kind. `upgrade` and `reset` are renamed, because users would mistake
- * them for an OS upgrade and for erasing data.
+ * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
+ * to avoid confusion with `muster upgrade` and `muster reset`.
  */
 export const lockWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
@@ -103,18 +101,19 @@ export const DEPARTED_MAX = 256
 const departedSchema = z.strictObject({
   id: nodeIdSchema,
   name: z.string().max(63),
-  /** The mesh address, which is never reused (rule 5). Empty if the node was revoked before it got an address. */
+  /**
+   * The mesh address, which is never reused (rule 5 of docs/protocol.md). Empty if the node was revoked before it got
+   * an address.
+   */
   address: z.string().max(64),
   why: z.enum(['removed', 'dead', 'replaced', 'revoked']),
   /** The node was a server, and so knows the servers' secrets. */
   server: z.boolean(),
-  /**
-   * The number of token rotations before the node left, which shows whether the secrets that it knows are still valid.
-   */
+  /** The token rotation count when the node left. If the count has not changed, the node's secrets are still valid. */
   generation: countSchema,
   /** The node that takes over this node's name once the removal is complete. */
   successor: nodeIdSchema.nullable(),
-  /** The former name of the machine that took over this node's name. That former name is never assigned again. */
+  /** The name that this node's replacement had before it was renamed. That name stays reserved. */
   freed: z.string().max(63).nullable(),
   /** Set if the node was removed for a factory reset. */
   reset: resetMarkSchema.optional(),
@@ -164,19 +163,19 @@ export const planSchema = z.strictObject({
   rules: z.number().int().min(1).max(1_000),
   /** The format level (base/levels.ts). Absent at the lowest level. */
   level: levelSchema.max(LEVEL).optional(),
-  /** The format level before it was last raised. An inactive OS slot may still have a muster of that level. */
+  /** The previous data format level. An inactive OS slot may have a muster that supports only this level. */
   raisedFrom: levelSchema.optional(),
   /** The ID of the cluster generation. A manual recovery starts a new generation. */
   era: digestSchema,
   settings: clusterSettingsSchema,
-  /** Sorted by ID. */
+  /** The cluster's members, sorted by ID. */
   members: z.array(memberSchema).max(4_096),
-  /** Sorted by ID. */
+  /** The servers that vote on changes to the cluster state, sorted by ID. */
   voters: z.array(nodeIdSchema).min(1).max(8),
   departed: z.array(departedSchema).max(DEPARTED_MAX),
   nextAddress: countSchema,
   secrets: z.array(sealedSecretSchema).max(16),
-  /** Counts the disruption locks and image rollout steps granted so far, to give each a unique `attempt`. */
+  /** A counter that gives each disruption lock, and each OS upgrade of an agent, a unique number. */
   acts: countSchema,
   /** The disruption lock, which allows one disruptive operation at a time. Null while the lock is free. */
   act: lockSchema.nullable(),
@@ -197,7 +196,7 @@ export type Plan = z.infer<typeof planSchema>
 /** Returns the cluster settings in the current format, whatever the plan's format level. */
 export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
-/** Returns the number (`epoch`) of the attempt that created the datastore, or that is creating it now. */
+/** Returns which of the numbered attempts to create the datastore succeeded, or the current attempt if none has yet. */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
   clusterId === null && remains === null ? epoch : made
 
@@ -230,7 +229,7 @@ export const certifiedPlanSchema = z.strictObject({
   base: digestSchema,
   plan: planSchema,
   signatures: z.array(planSignatureSchema).max(16),
-  /** The earlier changes of the voters in this cluster generation, which prove who may sign the plan. */
+  /** The signed history of changes to the set of voting servers, which proves who may sign the current state. */
   chain: z.array(voterChangeSchema).max(256),
 })
 export type CertifiedPlan = z.infer<typeof certifiedPlanSchema>
@@ -299,7 +298,7 @@ export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): Certif
 }
 
 const membersById = new WeakMap<Plan['members'], ReadonlyMap<NodeId, Member>>()
-/** Member lists of this size get an index. For shorter lists, a linear search is as fast. */
+/** The member count from which lookups use a Map. For shorter lists, a linear search is as fast. */
 const INDEXED_FROM = 16
 
 export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
@@ -394,7 +393,9 @@ export function withoutDetours(
   return path
 }
 
-/** Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9). */
+/**
+ * Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9 of docs/protocol.md).
+ */
 export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, certified: CertifiedPlan): boolean {
   const { id: era, first } = root
   if (certified.plan.era !== era || certified.index < first.index) return false

@@ -21,7 +21,7 @@ export interface QuorumMember {
   readonly isWell: boolean
 }
 
-/** The members of muster's own quorum and of etcd. Each group must keep a healthy majority, unless it is null. */
+/** The voters of muster and of etcd. Each group must keep a healthy majority. A null group is not checked. */
 export interface QuorumView {
   readonly voters: readonly QuorumMember[] | null
   readonly datastore: readonly QuorumMember[] | null

@@ -35,8 +35,8 @@ export function revisionsInUse(plan: Plan): Revision[] {
 }
 
 /**
- * Returns the settings revision that a node should run. A server that has not joined the datastore gets the newest, in
- * case the old settings are why it cannot join. Any other node keeps its revision until the rollout reaches it.
+ * Returns the settings revision that a node should run. A node keeps its revision until the rollout reaches it. A
+ * server that has not joined the datastore gets the newest revision, because the old settings may prevent its join.
  */
 export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
@@ -45,7 +45,7 @@ export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   return rollout.left.find(({ nodes }) => nodes.includes(node)) ?? rollout.before
 }
 
-/** Whether a node is assigned the newest settings. False for a server that still holds the lock to apply them. */
+/** Whether a node is assigned the newest settings. False for a server that is still applying them. */
 export function hasMoved(plan: Plan, node: NodeId): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null || rollout.moved.includes(node) || rollout.under.includes(node)) return true
@@ -63,7 +63,7 @@ export function agentsLeft(plan: Plan): NodeId[] {
     .map(({ id }) => id)
 }
 
-/** Returns an error if servers have left since the rollout began, so that the next restart would cause downtime. */
+/** Returns an error if a running settings rollout now has too few servers to restart one without downtime. */
 export function asksForDowntime(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || rollout.acceptDowntime || serversLeft(plan).length === 0) return null
@@ -71,7 +71,7 @@ export function asksForDowntime(plan: Plan): string | null {
 }
 
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
-  // With an external datastore and two servers, one server's API stays available while the other restarts.
+  // Word the error accurately: with an external datastore, restarting one of two servers does not take the API down.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
   return tooFewServers(members.length, cost)
@@ -92,7 +92,7 @@ export function kubernetesChangeError(
   if (remains !== null) return 'the datastore is being rebuilt'
   if (clusterId === null) return null
   if (settings.external !== current.external)
-    return 'the datastore cannot be moved to or from an external one'
+    return 'an existing cluster cannot switch between an embedded and an external datastore'
   const tooFew = restartError(plan)
   if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
     return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
@@ -117,17 +117,17 @@ export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly
   return { ...rollout, left: [{ ...target, nodes: [...new Set([...nodes, ...known])] }, ...others] }
 }
 
-/** Whether any node may already run the newest settings, in which case the next rollout must be compatible. */
+/** Whether any node may already be running the newest Kubernetes settings in the plan. */
 export function isNewestInUse(plan: Plan): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null) return true
   if (rollout.moved.length > 0 || rollout.under.length > 0 || plan.act !== null) return true
   if (rollout.left.some(({ revision }) => revision === rollout.number)) return true
-  // A server that failed to join may have started with the newest settings.
+  // A server whose etcd join was aborted also counts, because it may have started Kubernetes with the newest settings.
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 
-/** Rejects skipping a minor version, and downgrading one, because the newer version may have migrated data. */
+/** Rejects skipping a minor version. Also rejects a minor downgrade, because the data may have been migrated. */
 function versionError(plan: Plan, wanted: string): string | null {
   const { distribution } = plan.settings
   if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`

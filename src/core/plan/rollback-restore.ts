@@ -9,10 +9,7 @@ import type { NodeState } from '../state.ts'
 import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
-/**
- * Whether a server has yet to roll back its OS after the datastore restore began. A member of the restored datastore
- * has already rolled back, even if a repeated rollback command has cleared it from `moved`.
- */
+/** Whether a server must still roll back its OS before it can join the restored datastore. */
 export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
   isToFollow(plan, id) && !plan.datastore.members.includes(id)
 
@@ -20,8 +17,8 @@ const isToFollow = (plan: Plan, id: NodeId): boolean =>
   plan.os?.restore?.isBegun === true && isServer(plan, id) && !plan.os.moved.includes(id)
 
 /**
- * Whether the datastore must be healthy before this server may reboot. That is not required of a server that has to
- * roll back its OS before it can join a restored datastore.
+ * Whether this server may reboot only while the datastore is healthy. A server that has yet to roll back its OS after a
+ * datastore restore is exempt, because it can join the restored datastore only after that reboot.
  */
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
@@ -32,12 +29,14 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
   const rolloutStep = osRolloutStepOf(plan, id)
-  // Check the booted image, because repeating the rollback command clears the list of machines that have rolled back.
+  // Keep Kubernetes stopped if this server has already booted the previous OS image. The list of rolled-back machines
+  // (`moved`) may not show that, because repeating the rollback command clears the list.
   if (rolloutStep === null && !os.moved.includes(id))
     return facts !== null && bootsWantedImage(os, facts.booted)
-  // Keep Kubernetes stopped on the older OS image or an unknown one, because it may be unable to read the current data.
+  // Keep Kubernetes stopped if the OS image is older or unknown, because an older Kubernetes may not read the data.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
-  // Disable Kubernetes before the reboot, or the older version would start at boot before muster can prevent that.
+  // Disable Kubernetes just before rebooting into the previous OS image. Otherwise that image's older Kubernetes would
+  // start at boot, on data that the newer version wrote.
   return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)
 }
 

@@ -19,7 +19,7 @@ export interface Rollout {
   /** A rollout is `paused` by an operator, or automatically after its canaries. */
   readonly state: 'running' | 'paused' | 'halted' | 'aborted' | 'done'
   readonly reason: string | null
-  /** Take servers down even if the cluster loses its quorum meanwhile (rule 6). */
+  /** Take servers down even if the cluster loses its quorum meanwhile (rule 6 of docs/protocol.md). */
   readonly acceptDowntime: boolean
   readonly maxUnavailable: number
   readonly canary: number

@@ -18,7 +18,7 @@ const sizeClass = (claim: Claim): number =>
 /** Returns floor(log2(value)), or -1 for 0. Math.log2 may round differently on another JavaScript engine. */
 const binaryMagnitude = (value: number): number => 31 - Math.clz32(value)
 
-/** Chooses the servers among a new cluster's members. At least one is eligible: the node that proposed the cluster. */
+/** Chooses the servers of a new cluster. At least one node is eligible, because only such a node proposes a cluster. */
 export function chooseServers(
   ranked: readonly { readonly node: NodeId; readonly claim: Claim }[],
   target: ServerTarget,

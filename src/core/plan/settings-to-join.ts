@@ -1,6 +1,7 @@
 /**
- * Chooses the settings for a server that joins k3s during a rollout. k3s crashes with "critical configuration value
- * mismatch between servers" if they differ from its join target's. After joining, the server gets the newest settings.
+ * Chooses the settings for a server that joins k3s during a rollout. The settings must match those of the server being
+ * joined, or k3s exits with "critical configuration value mismatch between servers". After joining, the new server gets
+ * the newest settings.
  */
 import type { NodeId } from '../base/ids.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
@@ -15,8 +16,8 @@ export interface JoinSettings {
 }
 
 /**
- * Returns the newest k3s settings with which a server can join through an existing, preferably reachable, server.
- * Returns null if every server accepts the cluster's newest settings.
+ * Returns the k3s settings for a server that joins during a settings rollout. They are the newest settings that match
+ * an existing server, preferably a reachable one. Returns null if the rollout's target settings match all servers.
  */
 export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)

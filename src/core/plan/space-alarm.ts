@@ -1,9 +1,7 @@
 /** Recognises the alarm that etcd raises when it reaches its storage quota. */
 import type { HostProblem } from '../base/problem.ts'
 
-/**
- * The message for etcd's NOSPACE alarm. Only the message identifies the alarm: a full disk has the same problem code.
- */
+/** The message for etcd's NOSPACE alarm. Code matches this text, because a full disk has the same problem code. */
 export const SPACE_ALARM = 'the datastore has reached its quota and refuses writes (alarm NOSPACE)'
 
 /** Whether a problem is etcd's NOSPACE alarm, including when another machine reported it. */

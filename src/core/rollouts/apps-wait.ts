@@ -8,7 +8,7 @@
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { after, type Deadline, NEVER, type Step } from '../base/step.ts'
-import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_OVERDUE_MS } from '../base/timing.ts'
+import { APPS_ANSWER_MS, APPS_OVERDUE_MS, APPS_POLL_MS } from '../base/timing.ts'
 import { setAwaitedApps } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
@@ -30,11 +30,13 @@ export interface Lacking {
 export interface AppsWait {
   readonly number: number
   /**
-   * The apps that the rollout does not wait for. `next` means whichever apps the next query finds unready. Null on a
-   * new leader that has not received its predecessor's list.
+   * The apps that the rollout ignores because they were already unready. `next` means that the next query fills the
+   * list. Null if a new leader has not received the list from the previous leader.
    */
   excused: readonly string[] | 'next' | null
-  /** The current wait between two machines' updates. Null during an update, or if the rollout is stopped. */
+  /**
+   * The state of the wait for apps between two machines' updates. Null during an update, or if the rollout is stopped.
+   */
   gap: {
     readonly moved: number
     readonly since: Millis
@@ -44,8 +46,8 @@ export interface AppsWait {
     /** The apps and volumes that still lack replicas, or null until the first query is answered. */
     short: readonly string[] | null
     /**
-     * The volume replicas last seen being rebuilt. The rollout waits for them even while Kubernetes does not answer,
-     * because the rebuild's disk load may be the cause.
+     * The volume replicas that were last seen rebuilding. The rollout keeps waiting for them if the Kubernetes API
+     * stops responding, because the disk load of a rebuild can stall the API.
      */
     rebuilding: readonly string[]
   } | null
@@ -64,8 +66,8 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  // Share the apps that each rollout ignores, for a future leader. If a list is unknown or too long to send, that
-  // leader waits up to five minutes for those apps.
+  // A rollout does not wait for apps that were already unready when it began. Send that list to the other nodes, or a
+  // new leader would wait up to five minutes for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )
@@ -112,7 +114,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
   for (const [kind, wait] of state.appsWaits) {
     const { gap } = wait
     if (gap?.askedAt !== at) continue
-    // An OS rollback waits only for a limited time, because evicted pods may land on machines with the broken image.
+    // An OS rollback stops waiting for apps after a timeout, because the broken image may keep their pods unready.
     const isRollback = kind === 'image' && planOf(state)?.os?.isBack === true
     const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_OVERDUE_MS
     const isResumed = wait.excused === 'next' && gap.moved > 0
@@ -123,7 +125,7 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
     if (lacking !== null) gap.rebuilding = rebuilding.filter((one) => !known.has(one))
     gap.short = lacking?.filter((app) => !known.has(app)) ?? gap.rebuilding
     gap.askedAt = null
-    gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_LOOK_MS)
+    gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_POLL_MS)
   }
 }
 
@@ -134,7 +136,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
   if (!isLeader(state)) return state.heartbeats.view.apps ?? null
   const gap = state.appsWaits.get(kind)?.gap ?? null
   if (gap === null || gap.short?.length === 0) return null
-  if (gap.short === null) return 'Kubernetes to say how the apps are'
+  if (gap.short === null) return 'Kubernetes to report the status of the apps'
   return `all replicas of ${joinNames(gap.short)}`
 }
 

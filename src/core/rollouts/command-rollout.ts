@@ -1,4 +1,4 @@
-/** Schedules `muster run --all`. A machine that is off runs the command when it returns, and blocks no other. */
+/** Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns. */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -23,7 +23,8 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Choose the next machine as if no agent were upgrading its OS. The command waits for those agents below.
+  // Choose the next machine as if no agent were upgrading its OS. If one is, the command is still reported as due,
+  // which keeps further OS upgrades from starting ahead of it.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
@@ -54,7 +55,8 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
-  // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
+  // Check the machine as if the disruption lock were free, because rollout-steps.ts already reports a wait for the
+  // lock.
   const free = { ...plan, act: null }
-  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
+  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
 }

@@ -1,7 +1,7 @@
 /**
- * Lets a machine give up (decline) a rollout step that it has not started. A healthy server does so if the other
- * servers do not approve its restart, to free the disruption lock. Any machine does so outside its maintenance window
- * or after an abort. Before it signs the statement, the machine records on disk that it will not go down (rule 6).
+ * Lets a machine postpone (decline) a rollout step that it has not started. This happens if its maintenance window
+ * closes, the rollout is aborted, or the other servers do not approve its restart. The machine persists the decision
+ * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6 of docs/protocol.md).
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -41,7 +41,8 @@ export function tickDecline(step: Step): void {
     acts.waitsSince = null
     log(step, 'warn', 'act.declined', { act: act.kind, attempt })
   }
-  // Give up the lock only once the new OS image is no longer selected for the next boot, or a power cut would boot it.
+  // Release the disruption lock only once the machine is healthy and the new OS image is no longer selected for the
+  // next boot. Otherwise a power cut would upgrade the machine while it does not hold the lock.
   if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
     acts.result ??= {
       kind: 'declined',
@@ -49,10 +50,7 @@ export function tickDecline(step: Step): void {
     }
 }
 
-/**
- * Represents an agent's rollout step as a disruption lock, so that agents and servers can give up a step in the same
- * way.
- */
+/** Represents an agent's rollout step as a disruption lock, so that the same code handles agents and servers. */
 function agentStepAsLock({ id }: NodeState, plan: Plan): OwnLock | null {
   const rolloutStep = osRolloutStepOf(plan, id)
   return rolloutStep === null ? null : { kind: 'reboot', node: id, attempt: rolloutStep.attempt }
@@ -62,8 +60,8 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server that already runs the new settings must finish its step, or it would be recorded as running the old
-  // settings.
+  // A server may postpone a settings update only while it still runs the old settings. Otherwise the plan would list it
+  // with settings that it no longer runs.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }

@@ -33,8 +33,8 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A server that applied the settings before its daemon restarted can report success without asking for approval
-  // again.
+  // A daemon restart loses the other servers' approval of a settings update. If this server already runs the new
+  // settings, it reports its result without being approved again.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)
@@ -44,7 +44,8 @@ export function tickHeldLock(step: Step): void {
 }
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
-  // Request nothing during a cluster shutdown, because the machine might then reboot instead of powering off.
+  // During a cluster shutdown, do not ask the servers to approve a disruptive operation. An approved reboot could
+  // restart the machine when it should power off.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)

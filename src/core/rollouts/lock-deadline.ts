@@ -17,7 +17,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     return
   }
   // Only creating and joining the datastore can time out. Releasing the lock of a server that may be down is unsafe
-  // (rule 6), and after a failed datastore rebuild an operator must decide whether to use another server's data.
+  // (rule 6 of docs/protocol.md), and after a failed datastore rebuild an operator must decide whether to use another
+  // server's data.
   if (act.kind !== 'initialise' && act.kind !== 'join') return
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {
@@ -26,7 +27,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     return
   }
   const error = watchJoiner(step, plan, act)
-  // Abort a failing join early if another server is waiting, because that server may succeed.
+  // Servers join etcd one at a time. If this join keeps failing and another server is waiting, abort it before its
+  // timeout.
   const isInTheWay = act.kind === 'join' && error !== null && othersWait(step, plan, act.node)
   if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
   state.acts.heldSince = null
@@ -46,7 +48,7 @@ export function watchHolder(step: Step, plan: Plan): void {
 const othersWait = (step: Step, plan: Plan, holder: NodeId): boolean =>
   joinersReady(step, plan).some(({ id }) => id !== holder)
 
-/** Returns the lock's timeout. A working holder gets more time than an unreachable or blocked holder. */
+/** Returns the timeout for creating or joining the datastore. It is shorter for an unreachable or blocked server. */
 function patienceWith({ state, now }: Step, plan: Plan, act: DisruptionLock): number {
   const deadline = act.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
   if (!isReporting(state, act.node, now)) return deadline

@@ -34,7 +34,7 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
 
 export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
   const stage = nodeReport(view, plan, id)?.stage
-  return stage === undefined ? 'it has just begun' : stageWord(stage)
+  return stage === undefined ? 'its daemon has just started' : stageWord(stage)
 }
 
 /** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */

@@ -26,7 +26,9 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-/** Starts the next step of the OS rollout. Always returns null, because this is the last entry in `PRIORITIES`. */
+/**
+ * Starts the OS upgrade of the next machine. Always returns null, which tells priorities.ts that nothing has to wait.
+ */
 export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
@@ -63,13 +65,15 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
   const without = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
   if (without > 0)
-    notes.push(`${without} of ${members.length} machines have no A/B slots, and are not upgraded`)
+    notes.push(
+      `${without} of ${members.length} machines ${without === 1 ? 'has' : 'have'} no A/B slots, and will not be upgraded`,
+    )
   const isWell = (id: NodeId): boolean => isReady(view, plan, id)
   if (act !== null)
     notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
   else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
     const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
-    notes.push(`no server reboots as long as this is not healthy: ${unwell.join(', ') || 'the datastore'}`)
+    notes.push(`no server reboots until the following are healthy: ${unwell.join(', ') || 'the datastore'}`)
   }
   return notes.length === 0 ? 'nothing stands in the way of the upgrade' : notes.join('; ').slice(0, 512)
 }
@@ -82,7 +86,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   const { isCanaryPassed, left } = rollout
   const hasFallen = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
   const lacks = lacksFor(view, plan, os)
-  // Leave out servers that are powered off, so that they do not delay the upgrade of the agents.
+  // Agents are upgraded after the servers. Leave out servers that are powered off, or the agents would wait for them.
   const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
   // Prefer agents as canaries, even those still downloading the image, because a failed agent costs less than a server.
   const isCanary = (id: NodeId): boolean =>
@@ -97,10 +101,11 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     servers: firstToRollBack(os) === null ? servers : [],
     lacks,
     under: os.under.map(({ node }) => node),
-    // These machines may already run the image, after a fresh installation or a manual upgrade.
+    // Also check whether waiting machines already run the new image, as after a fresh installation or a manual upgrade.
     unasked: waiting.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
-    // Also treat a fallback as an error, because a machine that stays unhealthy on its old image never sends a result.
+    // A machine has failed as soon as its status shows that it fell back to the old image. Do not wait for its final
+    // result, which it sends only once it is healthy again.
     errorOf: (id) => {
       const reported = osReportOf(view, plan, id)
       const fallback = reported?.fallback ?? null
@@ -114,14 +119,16 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
 const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
   isAlive(view.state, id, view.now) ? (nodeReport(view, plan, id)?.os ?? null) : null
 
-/** Whether the rollout should wait for this server. That includes a server that has not reported to a new leader. */
+/** Whether the OS rollout should wait for this server. A live server whose status is not known yet is waited for. */
 function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
   if (!isAwaited(view, id)) return false
   const reported = nodeReport(view, plan, id)?.os
   return reported == null || !os.isBack ? reported !== null : isToRollBack(os, reported)
 }
 
-/** Whether to wait for this agent as a canary: it is ready and has A/B slots, or has not reported yet. */
+/**
+ * Whether this agent may become a canary for the OS rollout: it is ready and has A/B slots, or has not reported yet.
+ */
 function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
   const reported = nodeReport(view, plan, id)
   return reported === undefined ? isAwaited(view, id) : reported.os !== null && isReady(view, plan, id)
@@ -142,15 +149,15 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   return (id) => {
     const reported = osReportOf(view, plan, id)
     if (reported === null) return 'has not reported which image it runs'
-    // A node need not be healthy to roll back, because its current image may be what makes it unhealthy.
+    // Require a ready node only for an upgrade. A rollback must proceed, because the current image may be what is
+    // broken.
     if (!isBack && reported.trial === null && !isReady(view, plan, id))
       return `is not ready: ${stageText(view, plan, id)}`
     if (!reported.open)
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
-    // A healthy machine that is still test-booting an image from a cancelled upgrade keeps that image, so do not reboot
-    // it.
+    // Do not reboot a machine that is healthy in a trial boot, because it is about to make that OS image permanent.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'
@@ -158,7 +165,10 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   }
 }
 
-/** Names a rolled-back server that has yet to join the restored datastore. Servers whose join failed are ignored. */
+/**
+ * Returns the name of a live server that has rolled back its OS, but has not yet joined the datastore that was restored
+ * from a snapshot. Servers that already failed to join are ignored.
+ */
 const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
   plan.os?.restore?.isBegun === true
     ? plan.members.find(

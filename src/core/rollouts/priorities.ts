@@ -23,23 +23,21 @@ import { nextSettings } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
 /**
- * The leader's operations, most urgent first. A function that has work to do returns a description of it, and the
- * functions after it are then skipped.
+ * The leader's operations, most urgent first. They are tried in order until one returns a description of pending work.
  */
 const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
-  // The etcd heartbeat comes first, because changing it before the datastore starts needs no restart.
+  // Tune the etcd heartbeat first, because changing it after etcd has started requires a restart.
   adaptEtcdHeartbeat,
-  // Create the datastore early, because other operations finish only when their node is healthy, which needs a
-  // datastore.
+  // Create the datastore before the operations below, because they wait for a healthy node, which needs a datastore.
   beginDatastore,
-  // Until lost servers are replaced, no server can join the datastore or safely go down.
+  // Replace failed servers before the operations below, because until then no server can join etcd or safely restart.
   serversChange,
   // Add missing servers to the datastore before taking any server down.
   proposeJoiner,
-  // Guarded commands come before rollouts, because an operator is waiting for them.
+  // `muster run` commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
-  // Settings come before OS images, because they were written for the Kubernetes version that a new image may replace.
+  // Roll out settings before OS images, because a new image may change the Kubernetes version that the settings assume.
   nextSettings,
   nextImage,
 ]
@@ -57,7 +55,7 @@ export function tickPriorities(step: Step): void {
   watchReboots(step, plan)
 }
 
-/** Whether a plan change is pending, in which case the leader defers decisions until the next plan. */
+/** Whether a change to the cluster state is still uncommitted. The leader starts no new work until it commits. */
 const isChanging = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 

@@ -16,16 +16,17 @@ export function servingVersions({ state, now }: StateAt, { settings, datastore }
   return there.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
 }
 
-export function rollbackError(view: StateAt, plan: Plan): { fault: string; hint: string } | null {
+export function rollbackError(view: StateAt, plan: Plan): { message: string; hint: string } | null {
   const { os } = plan
   const former = os?.before ?? null
   if (os === null || former === null) return null
   const errors = servingVersions(view, plan).map((version) => stepError(version, former))
   const [error = null] = errors
-  // Allow the rollback if any server still runs the older version, which proves that this version can read the data.
+  // Allow the OS rollback if any server still runs a Kubernetes version that is compatible with the previous image.
+  // That server shows that the previous image can read the current data.
   if (error === null || errors.includes(null)) return null
   return {
-    fault: `the previous image may not be able to read the datastore: ${error}`,
+    message: `the previous image may not be able to read the datastore: ${error}`,
     hint: `use \`muster upgrade\` with a working image that has the same or a newer Kubernetes version; or, if you know that the previous image can read the datastore, add --keep-datastore${restoreText(plan, os)}`,
   }
 }
@@ -35,16 +36,19 @@ const restoreText = (plan: Plan, os: OsRollout): string =>
     ? ''
     : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${savedText(plan, os)}`
 
-export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: string; hint: string } | null {
+export function restoreErrorNow(
+  { state, now }: StateAt,
+  plan: Plan,
+): { message: string; hint: string } | null {
   const holder = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s')
     return {
-      fault: 'with k0s, a rollback cannot restore the datastore’s snapshot',
-      hint: 'roll back without the snapshot, with --keep-datastore; `muster snapshot restore` restores only the datastore',
+      message: 'with k0s, a rollback cannot restore the datastore’s snapshot',
+      hint: 'add --keep-datastore to roll back only the OS. To restore the datastore separately, use `muster snapshot restore`',
     }
   if (holder !== null && !isAlive(state, holder, now))
     return {
-      fault: `${nameOf(plan, holder)} has the snapshot, but is unreachable`,
+      message: `${nameOf(plan, holder)} has the snapshot, but is unreachable`,
       hint: 'bring that server back first',
     }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
@@ -60,7 +64,7 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: s
             !isImageOf(plan.os.target, reported.digest)
           ? null
           : 'has no previous image to roll back to'
-    if (why !== null) return { fault: `${name} ${why}, so it could not join the datastore again`, hint }
+    if (why !== null) return { message: `${name} ${why}, so it could not join the datastore again`, hint }
   }
   return null
 }

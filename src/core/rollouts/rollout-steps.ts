@@ -1,6 +1,7 @@
 /**
  * Chooses the next machine of a rollout, and halts the rollout on failure. Servers go one at a time, the leader last,
- * and only while the others are a healthy majority (rule 6). Agents follow, unless they are canaries for an image.
+ * and only while the others are a healthy majority (rule 6 of docs/protocol.md). Agents follow, unless they are
+ * canaries for an image.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -19,7 +20,7 @@ import type { StateAt } from './node-reports.ts'
 
 export interface RolloutStrategy {
   readonly rollout: Rollout
-  /** The role that is updated next. Machines of the other role wait. */
+  /** Whether the rollout updates servers or agents next. */
   readonly next: 'servers' | 'agents'
   /** The machines that are waiting for their rollout step, in order of preference. */
   readonly order: readonly NodeId[]
@@ -28,7 +29,7 @@ export interface RolloutStrategy {
   readonly lacks: (id: NodeId) => string | null
   /** The agents that are being updated, and that the leader should now check for success or failure. */
   readonly under: readonly NodeId[]
-  /** The machines that may turn out to be up to date without a rollout step. */
+  /** The machines that the rollout has not reached yet. Any that turn out to be up to date are marked as done. */
   readonly unasked: readonly NodeId[]
   readonly patienceMs: number
   readonly errorOf: (id: NodeId) => string | null
@@ -78,7 +79,7 @@ export interface RolloutStepTimes {
 
 export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
 
-/** Resets the rollout timers, for example because a new leader does not know what its predecessor saw. */
+/** Forgets when each machine's rollout step and current error began, which restarts their timeouts. */
 export function forgetRolloutSteps({ since, faulty }: RolloutStepTimes): void {
   since.clear()
   faulty.clear()
@@ -90,7 +91,7 @@ export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrat
   const { holder } = rollout
   const { since } = step.state.rollouts[rollout.kind]
   for (const id of since.keys()) if (id !== holder && !under.includes(id)) since.delete(id)
-  // Check the lock holder only for failure. It reports success in a signed result (lock-result.ts).
+  // For the machine that holds the disruption lock, only detect failure here. lock-result.ts handles its success.
   if (holder !== null && haltIfFailed(step, plan, strategy, holder)) return true
   for (const id of [...under, ...unasked]) {
     const end = endOf(id)

@@ -10,7 +10,8 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The checks before a change (`baselineMs`) must end within DECLINE_MS, or a waiting command would give up its lock.
+ * The defaults for checking that a machine can run pods. `baselineMs` limits the checks before a change. It must be
+ * below DECLINE_MS, or a `muster run` command would give up its disruption lock while waiting for the checks.
  */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
@@ -27,7 +28,7 @@ export function tickServingOrder({ state, effects }: Step): void {
 }
 
 /**
- * Schedules the pod checks around an OS image change. A rollback runs them only beforehand, so that the drain knows
+ * Schedules the pod checks before and after an OS upgrade. For a rollback they run only before the drain, to detect
  * whether the machine is already broken.
  */
 function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
@@ -46,8 +47,8 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
 }
 
 /**
- * Schedules the pod checks around a `muster run` command. A resumed rollout compares with the results from before the
- * command's first run, so that damage from that run does not count as normal.
+ * Schedules the pod checks before and after a `muster run` command. A retry in a rollout reuses the baseline from
+ * before the first run, so that damage caused by the first run is still detected.
  */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)

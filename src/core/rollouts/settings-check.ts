@@ -8,7 +8,7 @@ import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revi
 import type { StateAt } from './node-reports.ts'
 
 interface SettingsIssue {
-  readonly fault: string
+  readonly message: string
   readonly hint: string
 }
 
@@ -21,13 +21,13 @@ export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSet
 }
 
 const SKIPPED_VERSION_HINT =
-  'upgrade to the version in between first; `muster status` shows what each machine runs'
+  'upgrade to the intermediate version first; `muster status` shows what each machine runs'
 const DOWNGRADE_HINT =
-  'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
+  'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix the error that `muster rollout status` shows, then run `muster rollout resume`. You can also try another patch release of the newer version'
 
 /**
- * Returns the version of the preinstalled binary, which machines would run if the version were removed from the
- * settings. Returns null if that is not requested, or if no machine still runs that binary and can report its version.
+ * Returns the version of the preinstalled binary if the new settings would switch back to that binary. Returns null
+ * otherwise, or if no machine reports that version.
  */
 function preinstalledVersion(
   { state }: StateAt,
@@ -51,23 +51,22 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
     const step = version === null ? null : stepError(version, wanted)
     if (version !== null && step !== null)
       return {
-        fault: `${name}: ${step}`,
+        message: `${name}: ${step}`,
         hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
       }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
-    // If a server is unreachable, check the version that it was assigned, because it will run that version when it
-    // returns.
+    // For an unreachable server, check the version in its settings, which it will run when it comes back.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
-    if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
+    if (etcd !== null) return { message: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
   }
   return null
 }
 
 /**
  * Rejects changes to flags that k3s accepts only at bootstrap. A new pod CIDR causes a crash loop, and enabling
- * encryption gives each server its own key, which makes Secrets unreadable. Reverting is allowed: to values that some
- * node still uses, or to the bootstrap values if a server is unhealthy.
+ * encryption gives each server its own key, which makes Secrets unreadable. A flag may be reverted to a value that a
+ * node still uses. If a server is unhealthy, a flag may also be reverted to its original value.
  */
 function bootstrapError(
   { state }: StateAt,
@@ -85,7 +84,7 @@ function bootstrapError(
   if (flag === undefined || now === undefined) return null
   const [is, wanted] = [now.server.args, server.args].map((args) => bootstrapValue(args, flag))
   return {
-    fault: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
+    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
     hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,
   }
 }

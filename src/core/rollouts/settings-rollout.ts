@@ -1,6 +1,6 @@
 /**
- * Schedules a settings rollout. A node's step starts only once the binary and images are on its disk. The leader keeps
- * its leadership, because only k3s restarts and muster keeps running.
+ * Schedules a rollout of Kubernetes settings. A node is updated only after it has downloaded the k3s binary and images.
+ * The leader need not step down for its own update, because only k3s restarts and muster keeps running.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -50,13 +50,13 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
-    // Healthy agents go before unhealthy agents, because they show best whether the change breaks something.
+    // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
     order: [...servers, ...agents.filter(works), ...agents.filter((id) => !works(id))],
     servers,
     lacks: (id) => {
       if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'
       return isLeader(state) && reportOf(id)?.prepared !== number
-        ? 'is downloading what the new settings need'
+        ? 'is downloading the files for the new settings'
         : null
     },
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
@@ -76,7 +76,10 @@ function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }
   return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version
 }
 
-/** Returns a joining server's persistent error. If the server uses the new settings, this also halts the rollout. */
+/**
+ * Returns the persistent error of a server that is joining etcd, or null. If the server uses the settings of a running
+ * rollout, the error also halts that rollout, because those settings may be the cause.
+ */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
   const problem = factsOf(state, node)?.distribution?.problem ?? null

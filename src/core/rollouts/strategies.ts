@@ -25,8 +25,9 @@ export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): Rollou
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const strategy = strategyOf(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
-  // Keep the timers while the disruption lock is held, because they also time the errors of a server that is joining
-  // etcd.
+  // No rollout of this kind is active, so forget when its machines' updates and errors began. Skip this while the
+  // disruption lock is held: a server may be joining etcd, and the same record tracks how long its join has been
+  // failing.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

@@ -1,11 +1,12 @@
+/** Turns failed serving checks into status problems. */
 import type { HostProblem } from '../base/problem.ts'
 import type { NodeState } from '../state.ts'
 import { servingFailure } from './state.ts'
 import { SKIP_ANNOTATION } from './verdict.ts'
 
 /**
- * Reports that the Ingress does not answer through this server. Nothing is reported while the checks after a change to
- * this machine have yet to pass, because the rollout then shows the failure.
+ * Reports that the Ingress does not answer through this server. The problem is omitted while the server is still
+ * failing its health checks after an update, because the rollout status already shows that failure.
  */
 export function entryPointProblems(state: NodeState): HostProblem[] {
   const failure = state.serving.entryPointFailure

@@ -1,7 +1,7 @@
 /**
- * Serving checks show that a machine can run and expose pods (rule 17). In a machine's rollout step the host layer runs
- * them twice: before the change, which gives the baseline, and after it. rollouts/serving-order.ts decides when, and
- * verdict.ts compares the results.
+ * Serving checks show that a machine can run and expose pods (rule 17 of docs/protocol.md). In a machine's rollout step
+ * the host layer runs them twice: before the change, which gives the baseline, and after it. rollouts/serving-order.ts
+ * decides when, and verdict.ts compares the results.
  */
 import * as z from 'zod'
 import type { NodeState } from '../state.ts'
@@ -11,8 +11,8 @@ export interface ServingOrder {
   readonly change: string
   readonly phase: 'before' | 'after'
   /**
-   * True for a new OS image. Other changes may be repairs, so they proceed even if the check results from before the
-   * change are unknown or cannot be saved.
+   * True for an OS upgrade, which starts only after the machine's pre-upgrade check results are saved to disk. Other
+   * changes start even if saving fails, so that a full disk cannot block a repair.
    */
   readonly isTrial: boolean
   /** The revision of the Kubernetes settings to check. Check results for another revision are ignored. */
@@ -45,9 +45,9 @@ export type ServingEvent =
 export interface ServingState {
   readonly isEnabled: boolean
   order: ServingOrder | null
-  /** The ID of the change for which the baseline (the check results from before the change) has been recorded. */
+  /** The ID of the upgrade or other change for which this machine has finished its pre-change checks. */
   baseline: string | null
-  /** The result of the current checks, or of the most recent ones if none are running. */
+  /** The latest result of checking that this machine can run and expose pods. */
   result: ServingResult | null
   entryPointFailure: string | null
 }

@@ -2,7 +2,10 @@
 import * as z from 'zod'
 import type { ServingResult } from './state.ts'
 
-/** The checks, most basic first, because only the first failure is reported and it should be the root cause. */
+/**
+ * The checks that a machine can run and expose pods. Only the first failure is reported, so the most basic checks come
+ * first, as they are the likeliest root cause.
+ */
 export const CHECKS = ['pod', 'service', 'cross-node', 'dns', 'ingress', 'lan', 'workloads'] as const
 export type Check = (typeof CHECKS)[number]
 
@@ -17,7 +20,7 @@ export const isWaived = (annotation: string, check: Check): boolean =>
     .split(/[\s,]+/)
     .some((word) => word === check || word === 'all' || (word === 'pod' && POD_CHECKS.includes(check)))
 
-/** `skipped`: the check does not apply. `unknown`: it applies or may apply, but has no result. */
+/** The result of a check. `skipped` means that it does not apply, and `unknown` that no result could be obtained. */
 const outcomeSchema = z.object({
   state: z.enum(['passed', 'failed', 'skipped', 'unknown']),
   reason: z.string(),
@@ -49,9 +52,9 @@ export const outcomeBefore = (baseline: Baseline | null, check: Check): Outcome 
   baseline?.outcomes[check] ?? unknown('no baseline was recorded')
 
 /**
- * Compares check results with those from before the change. A check whose earlier result is unknown must pass, because
- * its failure may be new.
- * @param optional the checks that are reported as unknown instead of failed in that case
+ * Compares a machine's check results after a change with those from before it. A check that already failed before is
+ * skipped. A check without an earlier result must pass.
+ * @param optional the checks that are reported as unknown, not as failed, if they have no earlier result
  */
 export const compare = (
   baseline: Baseline | null,
@@ -91,7 +94,7 @@ export const workloadPodSchema = z.object({
   owner: z.string().max(600),
   isScheduled: z.boolean(),
   isReady: z.boolean(),
-  /** The ID of one running container. */
+  /** The ID of any running container of the pod, or null if none is running. */
   container: z.string().max(128).nullable(),
   /** The time from the start of the pod's containers until they were ready, by the kubelet's clock. */
   startupMs: z.number(),

@@ -39,7 +39,7 @@ const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
 
 /** The lowest priority for holding the virtual IP, for a server that is about to go down. */
 const GOES_DOWN = 0
-/** The priority for holding the virtual IP of a server that is up but unhealthy. Its apps may still respond. */
+/** The medium priority for holding the virtual IP, for an unhealthy server whose apps may still respond. */
 const IS_UP = 1
 const IS_HEALTHY = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
@@ -50,7 +50,7 @@ interface AddressPromise {
   readonly run: string
   readonly asked: number
   readonly fitness: Fitness
-  /** Since when the requesting server has reported its current health level (`fitness`). */
+  /** Since when the server that requests the virtual IP has reported the same health. */
   readonly since: Millis
 }
 
@@ -69,7 +69,9 @@ export interface AddressState {
   void: Millis
   /** The earliest time for the next lease request. Renewals are exempt. */
   askAt: Millis
-  /** The number of the unconfirmed request to remove the virtual IP from this machine, or null if there is none. */
+  /**
+   * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
+   */
   dropping: number | null
   /** When Kubernetes or etcd on this machine was last healthy. */
   wellAt: Millis | null
@@ -157,7 +159,8 @@ function fitnessOf(state: NodeState, now: Millis): Fitness {
   const { leaves, wellAt, heldUntil } = state.address
   if (leaves || isGoingDown(state)) return GOES_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return IS_UP
-  // The lease holder gets a grace period, so that one slow API server response does not move the address.
+  // The server with the virtual IP still counts as healthy for a short time after its last successful health check.
+  // Otherwise one slow API server response would move the IP to another server.
   const graceMs = heldUntil === null ? 0 : ADDRESS_LEASE_MS
   return wellAt !== null && now <= wellAt + graceMs ? IS_HEALTHY : IS_UP
 }
@@ -183,11 +186,14 @@ const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 
 /** The delay between the lease requests of successive servers, so that they rarely compete. */
 const STAGGER_MS = 200
-/** A margin before requesting the lease, because each server sees the old one expire at a slightly different time. */
+/**
+ * The extra delay before requesting the virtual IP after its lease expires. Servers see the expiry at slightly
+ * different times, and would refuse a request that comes too early.
+ */
 const SPREAD_MS = 50
 /** The delay before retrying a failed lease request. Up to the same amount of jitter is added. */
 const RETRY_MS = 300
-/** The head start that a healthier server gets when it requests the lease. */
+/** How much longer a less healthy server waits before it requests the virtual IP, so that a healthier one gets it. */
 const FITTER_MS = 2_000
 
 function nextAskAt(state: NodeState, now: Millis): Millis {
@@ -211,9 +217,11 @@ function ask(step: Step): void {
   const { state, now } = step
   const own = state.address
   if (own.heldUntil === null) {
-    // Two servers that asked at the same time may have split the vote. Release the partial grants and retry.
+    // Only a minority granted the last request for the virtual IP, perhaps because another server asked at the same
+    // time. Give those votes back, and retry after a random delay.
     if (own.granted.size > 0) {
-      // A previous daemon process may have left the address on the network interface.
+      // `as-is` means that the virtual IP may still be on the interface from before a daemon restart. Remove it before
+      // letting another server take it.
       if (own.order.hold === 'as-is') drop(step, 'too few servers answer')
       else release(step)
       own.askAt = after(step, RETRY_MS + jitter(state, RETRY_MS))
@@ -241,7 +249,8 @@ function ask(step: Step): void {
 export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf<'address.answer'>): void {
   const own = step.state.address
   const { run, asked, answer } = message
-  // Check for expiry first, so that answers queued while the process was frozen cannot renew an expired lease.
+  // Expire the lease on the virtual IP before counting this answer. Otherwise answers that were queued while the daemon
+  // was frozen could renew a lease that has already run out.
   expire(step)
   if (run !== runOf(step.state) || asked <= own.void || asked > own.askedAt || own.dropping !== null) return
   if (answer === 'granted') own.granted.set(from, millis(Math.max(asked, own.granted.get(from) ?? 0)))
@@ -266,7 +275,8 @@ function takeAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer'
     const others = votersOf(state).filter((id) => !own.taken.has(id))
     if (isMajority(state, new Set(others))) return
     if (own.heldUntil !== null) drop(step, 'another server has it')
-    // This server cannot win a majority. Release its grants now, so that another server can get them.
+    // This server can no longer win a majority for the virtual IP. Run `ask` at once, which gives back the votes
+    // received so far, so that another server can win.
     else if (own.granted.size > 0) own.askAt = now
   }
 }
@@ -288,7 +298,9 @@ export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'a
   if (own.heldUntil !== null && isFitter && mayGrant(step, message)) drop(step, 'a fitter server wants it')
 }
 
-/** Whether this voter may grant a lease request, provided that the address is not reserved for another server. */
+/**
+ * Whether this server may grant a request for the virtual IP. The caller checks that no other server has reserved it.
+ */
 const mayGrant = (step: Step, { voters, holds }: MessageOf<'address.ask'>): boolean =>
   mayVote(step.state) &&
   voters === votersTag(step) &&
@@ -315,7 +327,7 @@ function answerTo(
   return 'granted'
 }
 
-/** Whether to withdraw this server's vote for itself in favour of a better server, before it has the lease. */
+/** Whether this server should abandon its pending request for the virtual IP in favour of a higher-priority server. */
 function yieldsTo({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
   const { promise, heldUntil, dropping, askedAs } = address
   const isBefore = fitness === askedAs ? from < id : fitness > askedAs
@@ -354,7 +366,8 @@ export function handleAddressRelease(
 ): void {
   const own = state.address
   const { promise } = own
-  // A delayed release message must not cancel a newer reservation.
+  // Ignore a release of the virtual IP unless it matches the current reservation. A delayed message could otherwise
+  // cancel a reservation that its sender made later.
   if (promise?.to !== from || promise.run !== run || promise.asked > asked || now >= promise.until) return
   own.promise = { ...promise, until: now }
   if (own.holder?.id === from) own.holder = null
@@ -372,16 +385,20 @@ const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
 /**
- * For this long after a server held the virtual IP, a reply from that IP may come from that server, and is no conflict.
+ * For this long after a server held the virtual IP, a reply from that IP is not treated as an address conflict, because
+ * the reply may come from that server.
  */
 const RECENTLY_HELD_MS = 60_000
 
-/** Sends the lease state to the host layer. Every renewal must be sent, or the kernel removes the address. */
+/**
+ * Tells the host layer whether and until when to hold the virtual IP. Each lease renewal is passed on, because the IP
+ * is configured with a lifetime after which the kernel removes it.
+ */
 function giveOrder(step: Step, address: string | null): void {
   const { state, now } = step
   const own = state.address
   const { order } = own
-  // With a single server the address never expires, so it survives a restart of the daemon.
+  // A single server holds the virtual IP without an expiry, so that the IP stays up while the daemon restarts.
   const isAlone = votersOf(state).length === 1
   const held = own.heldUntil === null ? null : { until: isAlone ? NEVER : own.heldUntil }
   const isFresh =

@@ -20,7 +20,8 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
 
 /** Warns if the shared address lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
 function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostProblem[] {
-  // An IPv6 address gives NaN and skips the check, since IPv6 addresses are not assigned sequentially.
+  // An IPv6 address converts to NaN, so it never causes a warning. That is intended: IPv6 addresses are not assigned
+  // sequentially, so the neighbouring addresses say nothing about the DHCP pool.
   const wanted = ipv4ToNumber(address)
   const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
   const below = given.filter((other) => ipv4ToNumber(other) < wanted)

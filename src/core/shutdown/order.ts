@@ -1,6 +1,7 @@
 /**
- * Defines the order to power off the cluster (rule 15), and each machine's record of it. Servers send the order to all
- * members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan survives the reboot.
+ * Defines the order to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it. Servers
+ * send the order to all members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan
+ * survives the reboot.
  *
  *     none ─▶ going ══boot══▶ returning ─▶ over
  *               └──it stays on──▶┘
@@ -80,13 +81,14 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // Do not power off just because a peer does: each server first makes sure that the others know of the shutdown.
+  // If the sender is already powering off (`off`), advance only to the stage before that. A server must pass the
+  // shutdown request on to the other machines before it powers off itself.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
-  // Accept an earlier deadline only from a new shutdown request, because each forwarded copy of a known request has a
-  // slightly earlier deadline.
+  // Accept an earlier shutdown deadline only from a request that this machine has not seen yet. Servers forward
+  // requests to each other, and each hop loses a little time, so repeated copies would keep shortening the deadline.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
   return {
     ...record,
@@ -105,8 +107,8 @@ export function takeOrder(
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
   if (record.boot !== boot) {
-    // If the machine rebooted before it could power off, forget the request IDs so that it accepts the same shutdown
-    // again.
+    // Shutdown requests with known IDs are ignored. If a reboot interrupted the shutdown, forget the IDs, so that the
+    // machine still powers off when a server repeats the request.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }

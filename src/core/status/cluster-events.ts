@@ -50,9 +50,9 @@ const openEventSchema = z.object({
   key: z.string().max(256),
   id: z.string().max(256),
   since: z.string().max(64),
-  /** True if this machine had no leader when it raised the event, so the real cause may be its own lost connection. */
+  /** True if this machine saw no leader when it raised the event, which may mean that only this machine was offline. */
   isDoubtful: z.boolean(),
-  /** The message to send when the condition ends. */
+  /** The message to send when the reported problem is over, for example when an unreachable machine is back. */
   about: z.string().max(256),
 })
 
@@ -95,16 +95,13 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 const CLUSTER_WIDE =
   /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
-/**
- * Matches backup problems. Even as warnings they raise events, so that operators learn of them before they need a
- * backup.
- */
+/** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
 const DATA_AT_RISK =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
   readonly told: DeliveredEvents
-  readonly notices: readonly ClusterEvent[]
+  readonly events: readonly ClusterEvent[]
   /** The IDs of events that were false alarms, because only this machine was disconnected. */
   readonly mistaken: readonly string[]
 }
@@ -118,7 +115,7 @@ export function clusterEventsOf(
 ): ClusterEventUpdate {
   const at = new Date(wallMs).toISOString()
   const { era } = status.cluster
-  // A machine that has just joined also skips past events.
+  // On the first run, and right after joining a cluster, send no events for what is already in the cluster's history.
   const isFirst = reported === null || (reported.era === null && era !== null)
   const finished = [status.rollout, status.beside].flatMap((rollout) =>
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
@@ -152,23 +149,23 @@ export function clusterEventsOf(
       rollouts: [...new Set([...known, ...finished.map(({ key }) => key)])].slice(-ROLLOUTS_KEPT),
       standing: [
         ...before.filter((standing) => !past.includes(standing)),
-        ...begun.map(({ key, notice: { id, isShared }, about, since }) => {
+        ...begun.map(({ key, clusterEvent: { id, isShared }, about, since }) => {
           const isDoubtful = isShared && status.cluster.leader === null
           return { key, id, about, since, isDoubtful }
         }),
       ],
     },
-    notices: [
+    events: [
       ...passed,
       ...done,
       ...mergeAgentEvents(
-        begun.map((lasting) => ({ ...lasting, notice: { ...lasting.notice, at } })),
+        begun.map((lasting) => ({ ...lasting, clusterEvent: { ...lasting.clusterEvent, at } })),
         'are unreachable: they are off, asleep or disconnected',
       ),
       ...mergeAgentEvents(
         past
           .filter(({ key }) => !hasLeft(key, status))
-          .map((standing) => ({ ...standing, notice: resolvedEvent(standing, at) })),
+          .map((standing) => ({ ...standing, clusterEvent: resolvedEvent(standing, at) })),
         'are back',
       ),
       ...past
@@ -181,7 +178,10 @@ export function clusterEventsOf(
   }
 }
 
-/** Whether an exception in building the status may be hiding a problem, which must then not be reported as resolved. */
+/**
+ * Whether an exception while collecting the status may have hidden this problem. If so, its absence from the status
+ * must not be reported as a recovery.
+ */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
@@ -203,26 +203,33 @@ function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]):
 
 /** Merges the events of many agents that go down or return at once into one event, which keeps the first event's ID. */
 function mergeAgentEvents(
-  all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
+  all: readonly { readonly key: string; readonly about: string; readonly clusterEvent: ClusterEvent }[],
   what: string,
 ): ClusterEvent[] {
   const agents = all.filter(isAgent)
   const [first] = agents
-  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX) return all.map(({ notice }) => notice)
+  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX)
+    return all.map(({ clusterEvent }) => clusterEvent)
   const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK, ''))
   const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${what}`
-  return [...all.filter((one) => !isAgent(one)).map(({ notice }) => notice), { ...first.notice, message }]
+  return [
+    ...all.filter((one) => !isAgent(one)).map(({ clusterEvent }) => clusterEvent),
+    { ...first.clusterEvent, message },
+  ]
 }
 
-const truncated = (notice: ClusterEvent): ClusterEvent => ({
-  ...notice,
-  message: notice.message.slice(0, MESSAGE_MAX),
-  hint: notice.hint.slice(0, HINT_MAX),
+const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
+  ...clusterEvent,
+  message: clusterEvent.message.slice(0, MESSAGE_MAX),
+  hint: clusterEvent.hint.slice(0, HINT_MAX),
 })
 
 export const endOf = (id: string): string => `${id}:over`
 
-/** Returns the IDs that other members may give the same event: their timestamps can differ by one minute. */
+/**
+ * Returns all IDs under which members may report this event. An ID contains the minute in which the event began, and
+ * other members may have recorded one minute earlier or later.
+ */
 export function idsOfSame(id: string): string[] {
   const [, what, minute, end = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
   const at = timeOf(`${minute}Z`)
@@ -232,32 +239,33 @@ export function idsOfSame(id: string): string[] {
 
 const timeOf = (moment: string): number => new Date(moment).getTime()
 
-/** Truncates a time to the minute. Event IDs stay unique, because a reported condition lasts at least a minute. */
+/**
+ * Truncates a timestamp to the minute, for use in an event ID. Two occurrences of a problem still get different IDs,
+ * because a problem is reported only after it has lasted a minute.
+ */
 const minuteOf = (since: string): string => since.slice(0, 16)
 
 /**
- * Returns the history index from which to resume reading after `muster recover`, which may have reused seen indexes.
+ * Returns the history index after which entries are new. `muster recover` may continue from an older plan, so the
+ * result can be lower than `index`, the last index that was processed.
  */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
-/**
- * Whether a leader is known, and this node has received the history up to that leader's term. The absence of the
- * problem `leader.none` would not prove this, because a starting node does not report that problem.
- */
+/** Whether this node knows a leader, and has received the history up to that leader's term. */
 const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
 
 /**
- * Whether the cluster really had no leader from `since`: the next leader took over much later than an election takes. A
- * machine that was merely disconnected finds the old leader, or a leader that was elected immediately.
+ * Whether the whole cluster lost its leader at `since`, as opposed to only this machine being disconnected. This is
+ * assumed if the history shows that the next leader was elected at least a minute later.
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
   const next = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
   return next?.at != null && timeOf(next.at) - timeOf(since) >= QUORUM_PATIENCE_MS
 }
 
-/** Whether an unreachable machine was removed or replaced, in which case it must not be reported as back. */
+/** Whether an "unreachable" alert ended because the machine left the cluster, rather than because it came back. */
 const hasLeft = (key: string, { nodes }: StatusDocument): boolean => {
   const [, lost] = /^(?:server|agent) (.*)$/.exec(key) ?? []
   return lost !== undefined && !nodes.some(({ id, alive }) => alive && id === lost)
@@ -292,13 +300,16 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
   const halted = [status.rollout, status.beside].find((rollout) => rollout?.state === 'halted')
   const why = halted?.reason == null ? '' : ` (${halted.reason})`
   const hint =
-    '`muster rollout status` says why; `muster rollout resume` continues it, `muster rollout abort` ends it'
+    'run `muster rollout status` to see the cause. Then continue with `muster rollout resume`, or cancel with `muster rollout abort`'
   return [{ ...common, event: 'rollout.halted', severity: 'error', message: `${text}${why}`, hint }]
 }
 
 const PROMOTIONS = ['promote', 'promoted']
 
-/** Whether a promotion completes a manual server replacement. An automatic replacement is reported when it begins. */
+/**
+ * Whether this history entry promotes an agent in place of a server that an operator removed or that is unreachable.
+ * Automatic replacements are excluded, because they already raise an event when they begin.
+ */
 function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const changes = ['remove', 'replace-dead', ...PROMOTIONS]
@@ -309,8 +320,8 @@ function isManualReplacement({ index, cause }: HistoryEntry, { history, before }
 const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
- * Detects afterwards that most servers were off at once, as in a power cut. Each server adds its unplanned reboot to
- * the history. Returns true for the entry with which a majority has done so shortly after an election.
+ * Detects that the cluster has recovered from a power cut. Returns true for the history entry at which a majority of
+ * servers has reported an unplanned reboot, if that entry closely follows an election.
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
@@ -343,7 +354,7 @@ interface Condition {
   readonly about: string
   readonly since: string
   readonly isOld: boolean
-  readonly notice: Omit<ClusterEvent, 'at'>
+  readonly clusterEvent: Omit<ClusterEvent, 'at'>
 }
 
 function currentConditions(status: StatusDocument, wallMs: number): Condition[] {
@@ -359,7 +370,7 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
             about: 'the cluster has a leader again',
             since: quorum.since,
             isOld: isOlder(quorum.since, QUORUM_PATIENCE_MS),
-            notice: clusterEventOf(
+            clusterEvent: clusterEventOf(
               quorum,
               'quorum.lost',
               `${cluster.era}:quorum:${cluster.term}:${minuteOf(quorum.since)}`,
@@ -379,15 +390,16 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
-      // Treat a problem as cluster-wide only once a cluster exists, because only members can deduplicate their events.
+      // Before a cluster has formed, report every problem as this machine's own. Cluster-wide events are deduplicated
+      // by an ID that contains the cluster generation (`era`), which does not exist yet.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
-        const notice = clusterEventOf(problem, 'problem.appeared', id, true)
-        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, notice }
+        const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
+        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, clusterEvent }
       }
       const details = { ...problem, message: `${self.name}: ${message}` }
-      const notice = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
-      return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, notice }
+      const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+      return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, clusterEvent }
     }),
   ]
 }
@@ -409,8 +421,8 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
-      // The per-machine problem is absent while there is no quorum, because `leader.none` then lists the unreachable
-      // servers.
+      // Find the status problem about this unreachable machine. There is none while the quorum is lost, because a
+      // single `leader.none` problem then names all unreachable servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
@@ -425,7 +437,7 @@ function unreachableMachines(
             since,
             inMaintenance.includes(name) ? MAINTENANCE_EVENT_DELAY_MS : UNREACHABLE_EVENT_DELAY_MS,
           ),
-        notice:
+        clusterEvent:
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
             : clusterEventOf(

@@ -21,16 +21,16 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
   if (names === undefined) return ''
   return names.length === 0
     ? '; the cluster has no manifests now'
-    : `; the manifests are the backup’s now: ${joinNames(names)}`
+    : `; the cluster now uses the backup’s manifests: ${joinNames(names)}`
 }
 
 /**
- * Returns a warning if cancelling a restore clears the cluster's manifests. With k0s it does not: the restore is
- * retried.
+ * Returns a warning if `muster lock break` cancels a restore from backup, and thereby clears the cluster's manifests.
+ * With k0s the restore is retried instead, so there is no warning.
  */
 function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
-  return '. The backup’s manifests may not match the data that is kept, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'
+  return '. The backup’s manifests may not match the data that is kept, so the cluster’s manifest list was cleared. No Kubernetes objects are deleted. Apply your manifests again with `muster app apply FILE`'
 }
 
 export function doneText(

@@ -28,8 +28,7 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
   return [
     {
       code: 'config.differs',
-      // This is only informational, because `muster config apply` does not update the other machines' configuration
-      // files.
+      // Local and cluster settings often differ, because `muster config apply` does not rewrite the machines' files.
       severity: 'info',
       message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
       hint: 'the cluster’s settings apply, and nothing needs to be done; to clear this note, remove these keys from this machine’s file and restart muster',

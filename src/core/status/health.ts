@@ -69,10 +69,7 @@ export const appWarningsSchema = z.object({
       oldest: z.array(z.object({ claim: z.string().max(512), at: z.number() })).max(16),
     })
     .optional(),
-  /**
-   * Counts the volumes with a backup on another server, and with one off site. `weakest` lists the least protected
-   * volumes.
-   */
+  /** Counts the volumes that are backed up to another server and off site. `weakest` lists the least protected. */
   protection: z
     .object({
       count: z.number(),
@@ -97,7 +94,7 @@ export const healthSchema = z.object({
   apiVersion: z.literal('muster/v1'),
   /** The machines that reported their health. Machines with an older muster release do not report it. */
   machines: z.array(machineSchema),
-  /** Null if no server responds, or if the cluster does not run Kubernetes. */
+  /** The health of each app, or null if no server responds or the cluster does not run Kubernetes. */
   apps: z.array(appSchema).nullable(),
   /** Warnings about the apps. Absent if no server can provide them. */
   remarks: appWarningsSchema.optional(),

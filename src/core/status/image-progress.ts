@@ -30,7 +30,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
 /** Describes how a machine is preparing for its rollout step. Returns null once the image is written to its slot. */
 export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
   const seen = nodeReport(view, plan, id)?.os
-  if (seen == null) return 'has not reported which image it runs; if that lasts, its log says why'
+  if (seen == null) return 'has not reported which image it runs; if this persists, check the machine’s log'
   if (seen.problem !== null) return seen.problem
   if (seen.trial !== null)
     return 'still has an image on trial, although its rollout step was cancelled: the image is kept if it stays healthy, or rolled back in the next step'

@@ -1,4 +1,4 @@
-/** Rebuilds the status of the last `muster run --all` from the history, because the plan drops it when it ends. */
+/** Reconstructs the status of the last finished `muster run --all` from the history, its only remaining record. */
 import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
 import { redactedText } from '../base/redact.ts'
@@ -16,7 +16,8 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // Also read entries after an abort, because a machine that was still running the command reports its result later.
+  // Read the history past the end of the rollout, up to the next `muster run`. If the rollout was aborted, a machine
+  // that was still running the command reports its result after that end.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const entries = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {
@@ -50,7 +51,7 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   returned: NOT_RUN,
 }
 
-/** The types of history entries that show a later rollout, which the status then displays instead of the command. */
+/** The history entry types that indicate an OS or settings rollout. */
 const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',

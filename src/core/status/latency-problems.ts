@@ -36,7 +36,7 @@ export function bootstrapLatencyProblems(state: NodeState, founders: readonly No
       code: 'founding.far',
       severity: 'info',
       message: `high latency from this machine to: ${joinNames(far.map(({ name, ms }) => `${name} (${ms} ms)`))}`,
-      hint: 'nothing needs to be done: muster chooses servers with low latency to each other, if there are enough; to change that, set `server_preference` in a machine’s configuration',
+      hint: 'nothing needs to be done: muster chooses servers with low latency to each other, where possible. To override the choice, set `server_preference` in a machine’s configuration',
     },
   ]
 }
@@ -45,7 +45,7 @@ const farServers = (plan: Plan, { between: [a, b], ms }: LatencyBetween): HostPr
   code: 'servers.far',
   severity: 'info',
   message: `the latency between the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} is ${ms} ms, which can delay every write to Kubernetes`,
-  hint: 'nothing needs to be done; for faster writes use servers near each other: `muster node promote` a nearby machine, then `muster node demote` the distant server',
+  hint: 'the cluster still works. For faster writes, `muster node promote` a nearby machine, then `muster node demote` the distant server',
 })
 
 function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {

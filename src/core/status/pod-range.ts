@@ -20,7 +20,7 @@ export function podRangeProblems({
   const args = k3s?.server.args ?? []
   // Skip the check if `--kube-controller-manager-arg=node-cidr-mask-size` changes the subnet size per node.
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
-  // The pod CIDR of k0s has the same size as the default of k3s.
+  // For k0s, use the default pod CIDR of k3s. Only the size matters here, and both have the same size.
   const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((each) => !each.includes(':'))
   const room =

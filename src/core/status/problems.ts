@@ -11,8 +11,8 @@ import {
   MESH_WAIT_MS,
   PROBLEMS_MS,
   RECORD_FORMED_RENEW_MS,
-  SILENT_MS,
   TIMER_SLACK_MS,
+  UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
@@ -30,8 +30,8 @@ import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
 import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
+import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
-import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
@@ -84,7 +84,7 @@ export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostPro
     .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
     .map((problem) => excusedByShutdown(state, problem))
 
-/** Restricts a problem source to cluster members, because mesh paths and settings do not apply to other nodes. */
+/** Wraps a function that finds problems, so that it reports nothing unless this node is a cluster member. */
 function ofMember(
   source: (state: NodeState, plan: Plan, now: Millis) => readonly HostProblem[],
 ): ProblemSource {
@@ -114,7 +114,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
-      hint: 'both clusters keep running; choose one to keep, run `muster reset` on the machines of the other cluster, and give them the token that `muster token pin` prints here',
+      hint: 'both clusters keep running. To keep this cluster, run `muster reset` on the machines of the other cluster. Then give those machines the token that `muster token pin` prints here',
     })
   }
   problems.push(...generationProblems(state, now))
@@ -173,7 +173,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.expect-differs',
       severity: 'error',
-      message: `this node expects ${expect} machines, but ${list}`,
+      message: `this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${list}`,
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
   }
@@ -185,7 +185,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.datastore-found',
       severity: 'error',
-      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the others form a cluster without that data'}`,
+      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
       hint: `${asideText(state, 'there')}; if its cluster still runs, restore its state directory instead`,
     })
   }
@@ -207,7 +207,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'genesis.not-given',
       severity: 'warning',
-      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms it: this node does not wait for that cluster`,
+      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster`,
       hint: 'if that cluster exists, allow TCP between its machines and this one; if not, check who has the token',
     })
   }
@@ -221,11 +221,12 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
   const { key, text } = bootstrapWait(state, now)
-  // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
+  // While too few machines have been found, measure the wait from the daemon's start. Otherwise peers that come and go
+  // would keep resetting it, and the warning would never appear.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // If only one machine is expected, it still spends `settleMs` looking for an existing cluster, so allow for that
-  // time.
+  // Bootstrap deliberately pauses for `settleMs` to find late machines or an existing cluster. Delay the warning about
+  // a slow bootstrap by the same time.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {
@@ -235,10 +236,10 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.unanswered',
         severity: 'warning',
         message: 'enough machines were found to form the cluster, but too few of them respond',
-        hint: 'check that TCP passes in both directions between all machines, and that none of them is blocked (`muster status` there)',
+        hint: 'check that firewalls allow TCP in both directions between all machines. Then run `muster status` on each machine to look for problems',
       }
     case 'held':
-      // Add no warning if this machine's own problems prevent bootstrap, because the status already lists them.
+      // Do not warn that bootstrap is blocked if this machine's own problems block it, because the status lists those.
       if (state.founding.problems.length > 0) return null
       return {
         code: 'founding.held',
@@ -251,14 +252,14 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.machines-missing',
         severity: 'warning',
         message: `this machine is still waiting for ${text}`,
-        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If multicast does not pass between the machines, list one of them under `muster.discovery.peers`; if all are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
+        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {
         code: 'genesis.not-given',
         severity: 'warning',
         message: 'a cluster with this token exists, but has not admitted this machine',
-        hint: 'check that TCP passes in both directions between this machine and those of the cluster, and that the cluster was formed with this token’s `expect`',
+        hint: 'check that firewalls allow TCP in both directions between this machine and the cluster. Also check that both use the same expected number of machines (`expect`)',
       }
     case 'pin':
       return {
@@ -278,42 +279,45 @@ const ISOLATED_HINT =
 
 function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  // The recovery system ignores messages from peers, so every peer would look unreachable.
+  // Report nothing while this machine runs its recovery OS. It ignores all messages, so every peer looks unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
   const problems: HostProblem[] = []
   const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
   const { leader, leaderlessSince } = state.replication
   const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_MS
   const isIn = memberOf(plan, state.id) !== undefined
-  const silent = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
+  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
-  // Only members get the leader's heartbeats. Other nodes learn of a leader from replies to their join requests.
+  // A node that has not joined gets no heartbeats from the leader. It reports a missing leader only if no recent reply
+  // to its join requests has shown that there is one.
   const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
     const needed = majorityOf(plan.voters.length)
     // If a majority of servers is reachable, an election should finish within seconds.
-    const isElecting = isIn && plan.voters.length - silent.length >= needed
+    const isElecting = isIn && plan.voters.length - unreachable.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
     const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
       message:
-        silent.length === 0 || isShort
+        unreachable.length === 0 || isShort
           ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} unreachable`,
+          : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
-        ? `everything keeps running${silent.length === 0 ? '' : reconnectHint}`
+        ? `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
         : `power on or reconnect the unreachable servers: only they can admit this node${olderMusterHint(plan)}`,
     })
-  } else if (isIn && now - state.startedAt >= SILENT_MS) {
-    const silent = plan.members.filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
-    for (const member of silent) {
+  } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
+    const unreachable = plan.members.filter(
+      ({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now),
+    )
+    for (const member of unreachable) {
       problems.push({
         code: `node.silent.${member.name}`,
         severity: 'warning',
         message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
-        hint: `check the machine’s power and network; it rejoins automatically. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
+        hint: `check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure \`muster.discovery\` on all machines${olderMusterHint(plan)}`,
       })
     }
   }
@@ -322,7 +326,8 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
-  // Delay the warning: a relayed path takes seconds to set up, and the peer may just have lost power.
+  // Warn about a peer only after the mesh has failed to reach it for MESH_WAIT_MS. Until then, a relayed connection may
+  // still come up, or the peer may turn out to be powered off.
   const unreachable = unreachablePeers(state, now).filter(
     (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
   )
@@ -331,7 +336,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
       code: 'mesh.unreachable',
       severity: 'warning',
       message: `no mesh path to ${unreachable.map((id) => memberOf(plan, id)?.name ?? id).join(', ')}`,
-      hint: `check that UDP passes between the machines (${unreachable
+      hint: `check that firewalls allow UDP between the machines (${unreachable
         .flatMap((id) => recordOf(state, id)?.endpoints[0] ?? [])
         .join(', ')})`,
     })
@@ -382,7 +387,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
   const { expect, pin } = state.settings
   if (pin !== null) return { key: 'pin', text: `cluster ${pin.slice(0, 12)}, which the token is pinned to` }
   if (visibleGeneses(state, now).length > 0)
-    return { key: 'genesis', text: 'the cluster that was found to let this node in' }
+    return { key: 'genesis', text: 'the discovered cluster to admit this node' }
   const eligible = eligibleFounders(state, now)
   if (eligible.length > 0 && eligible.every(({ claim }) => claim.serverPreference === 'never')) {
     return { key: 'servers', text: 'a machine that may be a server: all that were found have `role: agent`' }
@@ -452,11 +457,11 @@ function noteProblems(step: Step, onBug: OnBug): void {
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
-/** Returns when a new problem began. A member may have been unreachable since before this daemon started. */
+/** Returns when a newly seen problem began: now, or for an unreachable member, the start of its recorded downtime. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)
-  return millis(now - (member === undefined ? 0 : (silentMs(state, member.id, now) ?? 0)))
+  return millis(now - (member === undefined ? 0 : (downtimeMs(state, member.id, now) ?? 0)))
 }
 
 export const problemDeadlines = (state: NodeState): Deadline[] => [

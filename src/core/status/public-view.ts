@@ -25,10 +25,13 @@ const withoutManifest = (problem: StatusProblem): StatusProblem =>
     ? { ...problem, message: 'Kubernetes rejected a manifest: `muster status` shows the cause' }
     : problem
 
-/** Hides the details of volume problems, because errors from cp and restic contain an app's file names. */
+/**
+ * Hides the message and hint of volume problems, which can contain an app's file names. The code keeps the name of the
+ * PersistentVolumeClaim, because users' alerting rules match on it.
+ */
 const withoutFiles = (problem: StatusProblem): StatusProblem =>
   /^volume\.[\w-]+\./.test(problem.code)
-    ? { ...problem, message: 'a volume needs attention: `muster status` shows the details' }
+    ? { ...problem, message: 'a volume needs attention: `muster status` shows the details', hint: '' }
     : problem
 
 const withoutCommandLine = (rollout: StatusRollout | null): StatusRollout | null =>

@@ -37,16 +37,16 @@ function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
 
 const NO_OS = { slot: null, version: null, digest: null } as const
 
-/** What the host layer adds to the status. */
+/** The input to the status that comes from the daemon's I/O code (src/host). */
 export interface HostReport {
-  /** Problems of the state store and the network. The core already knows those of the mesh and distribution. */
+  /** The problems with the state store and the network. Mesh and Kubernetes problems are reported separately. */
   readonly problems: readonly HostProblem[]
   readonly onBug: OnBug
 }
 
 const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 
-/** Builds the status document. A part that throws gets a pessimistic default, such as unhealthy or degraded. */
+/** Builds the status document. If computing a field throws, the field gets a pessimistic value such as degraded. */
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
   const part = <T>(name: string, make: () => T, instead: T): T =>
     guarded(host.onBug, `status.${name}`, make, instead)
@@ -108,7 +108,10 @@ const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const
 const NO_ROLLOUT = { rollout: null, beside: null } as const
 
-/** A minimal member list, used if building the full list throws. Backups and pod DNS names depend on the list. */
+/**
+ * Builds a minimal member list for the status, in case building the full list throws. An empty list would not do,
+ * because backups and pod DNS names are derived from it.
+ */
 const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
   (plan?.members ?? [])
     .map(
@@ -151,7 +154,8 @@ function clusterState(
   }
   const servers = plan.members.filter((member) => member.role === 'server')
   const isIn = memberOf(plan, state.id) !== undefined
-  // A node that has not joined gets no heartbeats from the leader, so it checks for the problem `leader.none` instead.
+  // A node that has not joined never tracks the leader, so `leader` is null even in a healthy cluster. Such a node
+  // relies on the `leader.none` problem instead.
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
@@ -260,7 +264,7 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
   const relay = meshRelayTo(state.mesh, id)
   if (relay === null) return {}
   const { via } = relay
-  // "a rendezvous" cannot be mistaken for a machine name, because names contain no spaces.
+  // `via` is the name of the relaying machine, or the text "a rendezvous", which is not a valid machine name.
   return {
     relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : via === null ? null : nameOf(plan, via) },
   }
@@ -343,7 +347,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   ran: 'is healthy after its command',
   returned: 'released the lock: the command never began',
   'run-all': 'runs a command on every machine',
-  'run-failed': 'failed at the command: no other machine runs it',
+  'run-failed': 'reported that the command failed: no other machine runs it',
   'errand-halt': 'did not finish the command in time: no other machine runs it',
   'errand-done': 'has run the command on every machine',
   unguarded: 'has booted unannounced: after a power cut, a crash, or a reboot by hand',
@@ -361,7 +365,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   replaced: 'was replaced by its successor',
   'datastore-left': 'has left the datastore',
   left: 'is no longer a server',
-  stay: 'stays a server: too few others are there',
+  stay: 'stays a server: too few other servers are available',
   rename: 'has its old name back',
   'act-broken': 'lost its lock: an operator broke it',
   configured: 'has new settings',
@@ -387,7 +391,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
   const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : unambiguousName(plan, id))
-  const founded: HistoryEntry = {
+  const formed: HistoryEntry = {
     index: 0,
     term: 0,
     at: null,
@@ -421,5 +425,5 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     const bare = { index, term, cause, node, at: null, text: cause, by: null }
     return guarded(onBug, 'history', () => entryOf(line), bare)
   })
-  return [founded, ...rest]
+  return [formed, ...rest]
 }

@@ -41,7 +41,7 @@ function paused(plan: Plan, { kind, reason }: Rollout, left: number): HostProble
   return {
     code: kind === 'settings' ? 'rollout.paused' : kind === 'image' ? 'os.paused' : 'errand.paused',
     severity: 'info',
-    message: `the rollout of ${contentText(plan, kind)} is paused, ${left} nodes are left${reason === null ? '' : `: ${reason}`}`,
+    message: `the rollout of ${contentText(plan, kind)} is paused, ${left} ${left === 1 ? 'node is' : 'nodes are'} left${reason === null ? '' : `: ${reason}`}`,
     hint: `${resumeHint(plan, kind)} continues the rollout`,
   }
 }

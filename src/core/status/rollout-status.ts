@@ -74,7 +74,7 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   if (!isAlive(view.state, id, view.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is unreachable'
   if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now))
-    return 'has ended the command, and has to reboot'
+    return 'has finished the command, and has to reboot'
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
   return isReady(view, plan, id)
     ? `${does}, and has to be healthy afterwards`
@@ -94,7 +94,8 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
   const waits = waitsFor(view, plan, strategy, id)
   if (waits !== null) return `${has}${waits}`
-  // Only the leader knows which work has priority over the image rollout (priorities.ts).
+  // `ahead` describes more urgent work that delays the OS rollout. It comes from the leader's heartbeats, because only
+  // the leader schedules that work (priorities.ts).
   const { ahead } = view.state.heartbeats.view
   if (image !== null && ahead !== null) return `${has}waits for ${ahead}`
   const next = nextOf(view, plan, strategy)

@@ -34,14 +34,14 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   tellAt: now,
 })
 
-/** The maximum number of peers whose problems are kept. A longer list would not be read. */
+/** The maximum number of peers whose problems are stored and shown in the status. */
 const OTHERS_MAX = 64
 const TEXT_MAX = 400
 
 function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
   const plan = planOf(state)
-  // A removed node shares nothing, because the members ignore its messages.
+  // A node that was removed from the cluster does not send its problems to the members, which would ignore them.
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
     blocked ??
@@ -69,16 +69,14 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/**
- * Tells peers that their muster is too old for the cluster's data format, as they cannot parse the state that says so.
- */
+/** Notifies peers whose muster version is too old. They cannot detect this, as they cannot parse the cluster state. */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
   const problem = {
     code: 'release.below-level',
-    message: `the cluster has format level ${levelOf(planOf(state))}, and the muster on the reporting machine is too old for that level`,
-    hint: 'update muster on the machine that reports this problem, or boot its newer system',
+    message: `the cluster has format level ${levelOf(planOf(state))}, but the muster version on the machine that shows this message is too old for that level`,
+    hint: 'update muster on the machine that shows this message, or boot that machine’s newer OS image',
   }
   sendAll(step, older, { kind: 'trouble', problem })
 }

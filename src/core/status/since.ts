@@ -7,13 +7,15 @@ import type { HostProblem } from '../base/problem.ts'
 
 type Observer = 'core' | 'host'
 
-/** Start times, by problem code or by the key of a pending condition. */
+/** Records when each current problem or wait began, so that the status can show its age. */
 export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set<Observer> }>
 
 /** Returns when the condition began, or `now` if it has not been recorded yet. */
 export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
 
-/** Records all keys that an observer sees now, and returns those that appeared or disappeared since its last call. */
+/**
+ * Records the problems and waits (`keys`) that `observer` currently sees, and returns which are new and which ended.
+ */
 export function noteSeen(
   clock: SinceClock,
   observer: Observer,
@@ -35,8 +37,8 @@ export function noteSeen(
 }
 
 /**
- * Records when the host layer's problems began. This bypasses the event queue, which is paused while the disk rejects
- * writes.
+ * Records when the problems found by the daemon's I/O code began. It is called directly, because the event queue is
+ * paused while the disk is full, and that problem would otherwise get no start time.
  */
 export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
   noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)

@@ -53,7 +53,7 @@ const nodeSchema = z.object({
   relay: relaySchema.optional(),
   /** The machine's muster version, such as 0.2.0+1a2b3c4d. Absent until it has been received by gossip. */
   version: z.string().optional(),
-  /** The highest format level that the machine's muster supports. Absent whenever `version` is. */
+  /** The highest data format level that the machine supports. Absent until its muster version is known. */
   level: z.number().optional(),
   os: z.object({
     slot: z.string().nullable(),
@@ -124,7 +124,7 @@ export const statusSchema = z.object({
   cluster: z.object({
     id: z.string().nullable(),
     network: z.string(),
-    /** Identifies the network token without revealing it, and survives rotation. Absent up to 0.3.0. */
+    /** A public ID of the network, which stays the same when the token is rotated. Releases up to 0.3.0 omit it. */
     networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
     expect: z.number(),
@@ -155,7 +155,7 @@ export const statusSchema = z.object({
   rollout: rolloutSchema.nullable(),
   /** The OS image rollout, while `rollout` shows a settings or command rollout. */
   beside: rolloutSchema.nullable(),
-  /** Present during a restore. Lists the servers that have not joined the restored datastore yet. */
+  /** Present during a restore. Lists the machines that are not ready with the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
   waitingFor: z.array(z.string()),
   problems: z.array(problemSchema),

@@ -7,7 +7,10 @@ import { followQuerySchema } from '../../host/api/request-schemas.ts'
 import { get, post, type RouteTable } from '../../host/api/route.ts'
 
 const clusterEventsQuerySchema = followQuerySchema.extend({
-  /** Unless this flag is set, muster 0.2.0 reports `app.down` and `app.up` as generic problem events. @until 15 */
+  /**
+   * Requests `app.down` and `app.up` as event types. Without this flag, muster 0.2.0 reports them as generic problem
+   * events. @until 15
+   */
   apps: z.literal('1').optional(),
 })
 

@@ -6,7 +6,8 @@ import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFrom } from '../../host/net/rpc/collect.ts'
 
 /**
- * How many members are asked whether they delivered an event. A few are enough, because a server usually delivers it.
+ * The maximum number of members to ask whether they have already sent an event to the webhook.
+ * A few suffice, because most events are sent by one of the few servers.
  */
 const ASKED_MAX = 6
 const IDS_MAX = 32

@@ -23,8 +23,8 @@ export interface DeliveryTimings {
   readonly beginMs: number
   readonly pollMs: number
   /**
-   * How long a member waits for the leader to send an event before sending it itself. With no
-   * leader, `othersMs` applies.
+   * How long a member waits for the leader to send an event to the webhook, before the member sends the event itself.
+   * If the cluster has no leader, the member waits for `othersMs` instead.
    */
   readonly leaderMs: number
   readonly othersMs: number
@@ -44,7 +44,7 @@ const TIMINGS: DeliveryTimings = {
 const FAILURES_SHOWN = 4
 
 /**
- * After this many failures, an event whose text the webhook rejects is sent with a generic text, to unblock the queue.
+ * If the webhook rejects an event's text this many times, a generic text is sent instead so that the queue can advance.
  */
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
@@ -92,7 +92,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   let failures = 0
   let retryAt = 0
   let why = ''
-  // The jitter keeps the members from all sending at once.
+  // Each member adds a random delay, so that the members do not all send the same event to the webhook at once.
   const jitterMs = Math.random() * timings.othersMs
 
   const checkStatus = async (): Promise<void> => {
@@ -101,9 +101,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     const outages = options.outages()
     const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))
     const ofApps = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recorded.has(id))
-    const notices = [...news.notices, ...ofApps]
-    await outbox.add({ ...news, notices }, outages, webhook !== null)
-    for (const notice of notices) {
+    const events = [...news.events, ...ofApps]
+    await outbox.add({ ...news, events }, outages, webhook !== null)
+    for (const notice of events) {
       log('info', 'event.noticed', { event: notice.event, message: notice.message })
       for (const listener of listeners) listener(notice)
     }
@@ -160,7 +160,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   }
 
   /**
-   * Whether an event is obsolete: its problem is already resolved, or it resolves an alert that was never delivered.
+   * Whether an event is obsolete: an alert that is already resolved, or the resolution of an alert that was never sent.
    */
   const isOver = ({ id }: ClusterEvent): boolean =>
     outbox.entries.some(
@@ -209,7 +209,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     async test() {
       if (webhook === null)
         return no(
-          'this machine does not send its events anywhere',
+          'no event webhook is configured on this machine',
           'add `muster.events` to the machine’s configuration, then run `muster config check && systemctl restart muster`',
         )
       const { name } = status().self

@@ -3,7 +3,7 @@
 import { addAbortListener } from 'node:events'
 import { Readable } from 'node:stream'
 import * as z from 'zod'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
+import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type { Outage } from '../../core/status/apps/outages.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
@@ -22,13 +22,18 @@ const EVENTS_CALL = peerCall({
   item: z.unknown(),
 })
 
+const MUTED = no(
+  'this machine sends no alerts, because `backups.drill` is set',
+  'test the alerts on the live cluster',
+)
+
 export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
   const { config, status, origin } = context
   const delivery = startEventDelivery({
     ...context,
     directory: config.stateDirectory,
     history: context.driver.history,
-    webhook: config.events && { ...config.events, origin },
+    webhook: config.backups.isDrill ? null : config.events && { ...config.events, origin },
     outages: (): readonly Outage[] => watch.outages(),
     isQuiet: () => shutdown.isQuiet('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
@@ -41,21 +46,22 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
   return {
     stop: () => watch.stop().then(() => delivery.stop()),
     problems: delivery.problems,
-    routes: eventRoutes(context.ask, delivery.test),
+    routes: eventRoutes(context.ask, config.backups.isDrill ? async () => MUTED : delivery.test),
     peerCalls: [
       handleCall(EVENTS_CALL, ({ follow }, signal) =>
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
-      // Include apps that are only at risk if the caller asks for them. Older callers would treat them
-      // as down. @until 15
+      // The outage list also has entries for apps that are only at risk (`isRisk`). Return those entries only if the
+      // caller asks for them, because older releases would report those apps as down. @until 15
       handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
-    // Only servers watch apps. App names are omitted, because the metrics need no authentication.
+    // Export the number of app outages, which only servers track. App names are omitted, because the metrics endpoint
+    // has no authentication.
     metrics() {
       if (status().self.role !== 'server') return []
       const open = watch.outages().filter(({ up, isRisk }) => up === null && !isRisk)
-      return [['muster_app_outages', 'Events app.down that have not ended', open.length]]
+      return [['muster_app_outages', 'Number of ongoing app outages', open.length]]
     },
     recentEvents: () => delivery.recent(),
   }

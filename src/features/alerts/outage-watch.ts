@@ -32,7 +32,7 @@ export interface OutageWatch {
 }
 
 const POLL_MS = 10_000
-/** After a poll the leader waits this multiple of the poll's duration, which bounds the load in a large cluster. */
+/** The pause between app polls, as a multiple of a poll's duration. It limits the API load in a large cluster. */
 const REST_TIMES = 10
 /**
  * The pause between polls, as a multiple of a poll's duration, while an outage is suspected or a member is unreachable.
@@ -57,8 +57,8 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   let untold: RiskState['untold'] = new Map()
   let fullAt = 0
   /**
-   * The durations of the last polls. The shortest sets the poll interval, because an etcd election
-   * can inflate the others.
+   * How long the last three polls of the apps took. Slower polls are repeated less often, to limit the API load. Only
+   * the shortest duration counts, so that a single slow poll during an etcd election does not delay the next poll.
    */
   let tookMs = [0, 0, 0]
   let ledTerm: number | null = null
@@ -86,9 +86,10 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
     const apps = await firstResponse(liveServers(members(), { first: seen.self.id }), (id) =>
       itemsFrom(ask, id, APPS_CALL, { brief: !isFull }, ending),
     )
-    // If the Kubernetes API is unavailable, keep the outage timers running, because apps often fail at just that time.
+    // No server could list the apps. Remember how long each app has been down, because restarting that count whenever
+    // the Kubernetes API fails would delay the app's alert.
     if (apps === null) {
-      state = { ...state, mending: new Map() }
+      state = { ...state, recovering: new Map() }
       return
     }
     tookMs = [clock.monotonic() - began, ...tookMs.slice(0, -1)]
@@ -104,8 +105,8 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
     const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
     if (theirs === null) return
-    // Merge a new leader's first outage list into the local list, because the new leader's list may
-    // still be incomplete.
+    // The leader's list of app outages normally replaces the local list. After a leader change (a new term), merge the
+    // two lists once, because the new leader may not know all outages yet.
     const { term } = status().cluster
     state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
     followedTerm = term

@@ -31,7 +31,7 @@ export type OutboxEntry = z.infer<typeof entrySchema>
 
 const outboxSchema = z.object({
   told: deliveredEventsSchema.nullable(),
-  /** The outages for which events were already recorded. Older releases did not store them. */
+  /** The app outages for which events were already recorded. This field is absent in files from older releases. */
   outages: z.array(outageSchema).default([]),
   entries: z.array(entrySchema),
   /** The number of undelivered events that were dropped since the last delivery. */
@@ -44,7 +44,10 @@ export interface ClusterEventOutbox {
   readonly outages: readonly Outage[]
   readonly entries: readonly OutboxEntry[]
   readonly lost: number
-  /** Appends events. A false alarm and its resolution are both dropped, unless the alarm was already delivered. */
+  /**
+   * Queues events for the webhook. If an undelivered alert turns out to be a false alarm, neither the alert nor its
+   * "resolved" event is kept.
+   */
   add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
@@ -52,7 +55,7 @@ export interface ClusterEventOutbox {
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
   let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
-  /** Write errors are ignored, because a failing disk is reported elsewhere. */
+  /** Saves the event queue to disk. Write errors are ignored, because muster reports a failing disk separately. */
   const save = async (next: Content): Promise<void> => {
     content = next
     await writeDurably(path, JSON.stringify(next)).catch(() => undefined)
@@ -70,17 +73,17 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
     get lost() {
       return content.lost
     },
-    async add({ told, notices: all, mistaken }, outages, isToBeSent) {
+    async add({ told, events: all, mistaken }, outages, isToBeSent) {
       const isUnsentFalseAlarm = ({ notice, sentBy }: OutboxEntry): boolean =>
         mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
       const ends = content.entries.filter(isUnsentFalseAlarm).map(({ notice }) => endOf(notice.id))
-      const notices = all.filter(({ id }) => !ends.includes(id))
+      const events = all.filter(({ id }) => !ends.includes(id))
       const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
-      if (notices.length === 0 && isSame) return
+      if (events.length === 0 && isSame) return
       const first = (content.entries.at(-1)?.number ?? 0) + 1
       const entries = [
         ...content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
-        ...notices.map(
+        ...events.map(
           (notice, n): OutboxEntry => ({ number: first + n, notice, sentBy: isToBeSent ? null : 'nobody' }),
         ),
       ]

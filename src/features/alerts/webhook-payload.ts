@@ -21,9 +21,9 @@ export interface WebhookPayload {
   readonly body: string
 }
 
-/** ntfy turns longer messages into attachments (docs.ntfy.sh/publish, limitations). */
+/** The maximum size of an ntfy message. ntfy turns longer messages into attachments (docs.ntfy.sh/publish). */
 const NTFY_BYTES_MAX = 4_096
-/** Discord rejects messages with more characters. */
+/** The maximum number of characters in a chat message. Discord rejects longer messages. */
 const CHAT_MAX = 2_000
 
 export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {

@@ -8,7 +8,7 @@ export const appObjectSchema = z.object({
   /** The API group, which is empty for the core group. */
   group: word,
   kind: word,
-  /** Null if the manifest specifies no namespace. */
+  /** The object's namespace, or null if the manifest specifies none. */
   namespace: word.nullable(),
   name: word,
 })
@@ -16,7 +16,7 @@ export type AppObject = z.infer<typeof appObjectSchema>
 
 export const straySchema = z.object({
   object: appObjectSchema,
-  /** `taken` means that another app has since applied the object, and now owns it. */
+  /** What happened to the Kubernetes object. `taken` means that another app has since applied it, and now owns it. */
   fate: z.enum(['deleted', 'taken']),
 })
 export type Stray = z.infer<typeof straySchema>

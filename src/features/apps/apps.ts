@@ -52,7 +52,7 @@ export interface Apps {
   stop(): void
 }
 
-/** One item of the app list. Each object follows its app as a separate item, because the frame size is limited. */
+/** One frame of the streamed app list. Each Kubernetes object has its own frame, because frame size is limited. */
 const itemSchema = z.union([
   z.object({ app: appStateSchema, hasObjects: z.boolean() }),
   z.object({ object: appObjectSchema }),
@@ -146,7 +146,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
   const askLeftovers = async (name: string): Promise<boolean> => {
-    // Wait first, because servers rate-limit each member, and this member has probably just requested the app list.
+    // Wait before calling a server. This member has probably just requested the app list, and a second call within one
+    // second would exceed the server's rate limit.
     await clock.sleep(ASK_AGAIN_MS)
     const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
     return found?.hasLeftovers ?? false
@@ -186,8 +187,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     Promise.race([refresh(true), sleep(LIST_WAIT_MS, null, { ref: false })])
 
   /**
-   * Whether this machine is a server. Readiness is ignored, because a busy, unready server's API
-   * usually still responds.
+   * Whether this machine is a server, and so can query its own Kubernetes API. A server that is not ready also counts,
+   * because it may only be overloaded, in which case its API usually still responds.
    */
   const isServer = (): boolean => status().self.role === 'server'
 
@@ -247,8 +248,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     async applyAgain({ name, sha256 }) {
       if (!isServer()) return false
       applyAgainHere({ name, sha256 })
-      // With k0s, notify all servers, because only the elected controller applies manifests. With k3s,
-      // every server does.
+      // With k0s, forward the reapply request to all other servers, because only k0s' elected leader applies manifests.
+      // With k3s, this server can apply the manifest itself.
       const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
       await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true

@@ -119,7 +119,7 @@ export class ClusterObjects {
 
 const pathOf = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`)
 
-/** A merge patch that sets all of `next`, and removes what only `last` has. */
+/** Builds a JSON merge patch that sets every field of `next`, and removes the fields that exist only in `last`. */
 function patchOf(last: unknown, next: unknown): unknown {
   if (!isRecord(last) || !isRecord(next)) return next
   const gone = Object.keys(last).map((key) => [key, null])

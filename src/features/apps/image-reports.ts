@@ -12,10 +12,10 @@ export const IMAGES_CALL = peerCall({
   item: imageReportSchema,
   isRoutine: true,
 })
-/** The maximum number of machines that are asked about their imported images. Any others import them unmonitored. */
+/** The maximum number of machines whose image import is monitored. The remaining machines still import the images. */
 const MACHINES_MAX = 32
 
-/** Asks the reachable members. The report is null if a member does not respond. */
+/** Asks the reachable members which images they have imported. A member's report is null if it does not respond. */
 export function imageReports({
   members,
   ask,

@@ -12,13 +12,13 @@ import type { Verdict } from './refusals.ts'
 export const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
 /**
- * k0s counts as stalled after this long without progress. Its normal delays are 1 s per change and 5 s per new kind.
+ * The time without progress after which k0s counts as stalled. k0s normally takes 1 s per change and 5 s per new kind.
  */
 const STALL_MS = 8_000
 
 export async function readStack(check: ManifestCheck): Promise<Verdict> {
-  const { objects, fault } = await check.content()
-  if (fault !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
+  const { objects, parseError } = await check.content()
+  if (parseError !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
   const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
     const left = await cluster.anyLabelled(`${STACK}=${check.owner}`)

@@ -13,8 +13,8 @@ import { REPLACED, type Verdict } from './refusals.ts'
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
 /**
- * How long to wait for k3s to report a manifest error as an event, before looking for the error with a dry run. k3s
- * scans its manifests every 15 s, but repeats an event only every 5 minutes.
+ * How long to wait for k3s to emit an event that explains why a manifest is not applied. After this time, muster looks
+ * for the error with a dry run, because k3s retries every 15 s but repeats an event only every 5 minutes.
  */
 const EVENT_WAIT_MS = 40_000
 
@@ -30,7 +30,8 @@ export async function readAddon(check: ManifestCheck): Promise<Verdict> {
   const isStalled = check.stalledMs('') >= EVENT_WAIT_MS
   const reason = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
   if (reason !== null && addon !== null) await noteHalfApplied(check, addon)
-  // Touch the manifest file, because k3s never reapplies an unmodified file, even if its Addon object was deleted.
+  // k3s has neither applied the manifest nor reported an error, as happens if its Addon object was deleted. Update the
+  // file's mtime to trigger k3s, which skips unmodified files.
   if (reason === null && isStalled && check.isLeader) await check.touch()
   return { kind: 'missing', reason }
 }
@@ -48,8 +49,8 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
     .filter(({ at }) => at > writtenAt)
     .sort((a, b) => b.at - a.at)
   const failure = fresh.find(({ reason }) => reason.endsWith('ManifestFailed'))
-  // An apply error counts only if k3s began applying after the file was written. Otherwise it may
-  // be about the old file.
+  // Check that k3s has started to apply the current version of the manifest file. Until it has, an ApplyManifestFailed
+  // event may refer to the previous version.
   const hasBegun = fresh.some(({ reason }) => reason === 'ApplyingManifest')
   if (failure === undefined || (failure.reason === 'ApplyManifestFailed' && !hasBegun)) return null
   const success = fresh.find(({ reason }) => reason === 'AppliedManifest')
@@ -65,8 +66,8 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
 }
 
 async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
-  const { objects, fault } = await content()
-  if (fault !== null) return 'k3s cannot read it'
+  const { objects, parseError } = await content()
+  if (parseError !== null) return 'k3s cannot read it'
   const cluster = new ClusterObjects(api, 'default')
   const missing = []
   for (const object of objects) if ((await cluster.stored(object)) === null) missing.push(object)
@@ -78,11 +79,11 @@ async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
 }
 
 /**
- * Records a partially applied manifest in its Addon. k3s creates what it can of a rejected manifest, but leaves the
- * Addon unchanged. Without this record, k3s would skip a rollback to the previous version, and never prune the newly
- * added kinds.
+ * Updates k3s' Addon object after k3s has applied only part of a manifest, which k3s itself does not record.
  *
- * Kinds whose CustomResourceDefinition is gone are dropped, because k3s would fail on them forever.
+ * - The checksum is cleared. Otherwise k3s would consider the previous version still applied, and skip a rollback.
+ * - The manifest's resource kinds are added. Otherwise k3s would never prune objects of those kinds.
+ * - Kinds whose CustomResourceDefinition was deleted are removed. Otherwise k3s would fail on them forever.
  */
 async function noteHalfApplied(
   { api, owner, content }: ManifestCheck,
@@ -96,7 +97,8 @@ async function noteHalfApplied(
   const kept = new Set(kinds)
   for (const former of known.filter((kind) => !kept.has(kind))) {
     const [apiVersion = '', kind = ''] = former.replace(/^\//, '').split(', Kind=')
-    // Keep the kind if discovery fails, because an unavailable API group still has its objects.
+    // Keep tracking a resource kind while the API server serves it. If API discovery fails, assume that the kind still
+    // exists, so that k3s can prune its objects later.
     if (await cluster.serves(apiVersion, kind).catch(() => true)) kept.add(former)
   }
   if (spec.checksum === '' && kept.size === known.length && known.every((kind) => kept.has(kind))) return

@@ -11,9 +11,9 @@ export interface WantedObject extends AppObject {
 }
 
 export interface ManifestContent {
-  /** Empty if the manifest cannot be parsed. `fault` then has the error. */
+  /** The manifest's Kubernetes objects. If parsing failed, the list is empty and `fault` holds the error. */
   readonly objects: readonly WantedObject[]
-  readonly fault: string | null
+  readonly parseError: string | null
 }
 
 const word = z.string().transform((text) => text.slice(0, 253))
@@ -28,7 +28,7 @@ export async function contentOf(bytes: Uint8Array, read: ReadObjects): Promise<M
   const values = read(bytes)
   for (;;) {
     const { value, done } = await values.next()
-    if (done === true) return { objects: value === null ? objects : [], fault: value }
+    if (done === true) return { objects: value === null ? objects : [], parseError: value }
     const { apiVersion, kind, metadata } = headSchema.parse(value)
     const { name, namespace } = metadata
     const group = groupOf(apiVersion)

@@ -37,22 +37,28 @@ export interface ReadingServer {
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
-/** A manifest that is still unapplied after this long is checked less often, because a check can take many requests. */
+/** The delay after which an unapplied manifest is checked less often, because each check can take many API requests. */
 const SLOW_AFTER_MS = 2 * 60_000
 const SLOW_CHECK_MS = 15_000
-/** A pending manifest counts as refused after this time, which is enough to pull an admission webhook's images. */
+/**
+ * How long a manifest may stay pending before it is reported as refused. The timeout is long, because the manifest may
+ * be waiting for an admission webhook that is still starting.
+ */
 const PENDING_MAX_MS = 10 * 60_000
-/** The minimum interval between forced retries of a manifest. k0s needs about this long for its own ten attempts. */
+/**
+ * The minimum interval between updates of a manifest file's mtime, which make k3s or k0s apply the file again. k0s
+ * makes ten attempts after each update, and needs this time to finish them.
+ */
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
   verdict: Pick<AppState, 'state' | 'reason'>
   dueAt: number
-  /** The time since which the file has been in the manifest directory without being applied. */
+  /** When the manifest file was first seen in the manifest directory without having been applied. */
   missingSince: number | null
   stalled: { readonly stage: string; readonly since: number } | null
   touchedAt: number
-  /** The parsed manifest. It is released once applied, because it takes several times the file's size in memory. */
+  /** The parsed manifest. To save memory, it is reset to null once the manifest is applied. */
   content: Promise<ManifestContent> | null
   objects: readonly KnownObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
@@ -111,7 +117,10 @@ export class ReadBack {
     return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, known)
   }
 
-  /** Marks an app as pending until it is reapplied. A refused app is left alone, because it is retried anyway. */
+  /**
+   * Requests that an app's manifest is applied again, and marks the app as pending. This does nothing if Kubernetes has
+   * rejected the manifest, because rejected manifests are retried automatically.
+   */
   applyAgain({ name, sha256 }: PlannedManifest): void {
     const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
     if (app === undefined || app.verdict.state === 'refused') return
@@ -125,8 +134,8 @@ export class ReadBack {
     if (app === undefined || app.objects !== null) return app?.objects ?? null
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
-    const { objects, fault } = await (app.content ?? this.#read(path))
-    if (fault === null) app.objects = objects.map(knownObjectOf)
+    const { objects, parseError } = await (app.content ?? this.#read(path))
+    if (parseError === null) app.objects = objects.map(knownObjectOf)
     return app.objects
   }
 
@@ -191,7 +200,7 @@ export class ReadBack {
       },
       touch,
     })
-    // A reapply was requested during this check, so the result is stale.
+    // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
     if (app.isWantedAgain) return
     if (found.kind === 'applied') {
       app.verdict = { state: 'applied', reason: null }
@@ -205,7 +214,10 @@ export class ReadBack {
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
       app.verdict = { state, reason: shownReason(found.reason, text) }
     } else if (isOverdue)
-      app.verdict = { state: 'refused', reason: `${kind} does not apply it, and gives no reason` }
+      app.verdict = {
+        state: 'refused',
+        reason: `${kind} has not applied the manifest, and has reported no error`,
+      }
     else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
   }
 

@@ -7,25 +7,31 @@ import type { ManifestContent, WantedObject } from './manifest-content.ts'
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
   | { readonly kind: 'applied' }
-  /** The reason is Kubernetes' raw error, which may quote the manifest. It is null if no error is known yet. */
+  /** `reason` is the raw Kubernetes error, which may quote the manifest, or null if no error is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }
 
-/** To change an immutable field, k3s deletes the object, reports an error, and recreates it in its next pass. */
+/**
+ * The message for a change to an immutable field. This error is transient, because k3s deletes the object and recreates
+ * it on the next attempt.
+ */
 export const REPLACED = 'cannot be changed in place, so k3s deletes it and creates it anew'
 
 const TRANSIENT =
   /failed calling webhook|conversion webhook|is being terminated|object is being deleted|the object has been modified|unable to handle the request|etcdserver:|connection refused|deadline exceeded|serviceaccount "[^"]*" not found/
 const NO_KIND = /could not find the requested resource|no matches for kind/
 
-/** Whether a retry may succeed, because the manifest itself creates what is missing or a component is starting. */
+/**
+ * Whether an error from applying a manifest may be transient. Examples are a missing Namespace that the same manifest
+ * creates, and a component that is still starting.
+ */
 export function mayPass(reason: string, { objects }: ManifestContent): boolean {
   if (/ is invalid: |cannot be handled as/.test(reason)) return false
   const has = (kind: string, name?: string): boolean =>
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
-  // An unknown kind is a transient error if the current manifest no longer uses that kind, because muster then removes
-  // the kind from k3s' Addon object.
+  // k3s fails if a resource kind from an earlier version of the manifest no longer exists. If the current version does
+  // not use that kind, the error is transient, because muster makes k3s stop tracking the kind.
   const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
   const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
@@ -35,7 +41,7 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
 }
 
 /** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
-export function shownReason(reason: string, { objects, fault }: ManifestContent): string {
+export function shownReason(reason: string, { objects, parseError }: ManifestContent): string {
   const redacted = secretValues(objects).reduce(
     // Redact a short secret only where it is quoted, because it could also match part of an ordinary word.
     (text, value) =>
@@ -44,7 +50,8 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
   )
   const flat = printableText(redacted)
     .replace(/\{(?:.*\}|.*$)/, '{…}')
-    // Remove colons such as in `Secret:` or `default/db-password:`, or the redactor would hide the next word.
+    // Remove the colon after words such as `Secret` or `default/db-password`. Otherwise `redactSecrets` would mistake
+    // the next word of the error message for a secret value, and hide it.
     .replace(/\w+ in version "[^"]*" cannot be handled as a \w+: /g, '')
     .replace(/(?<=^|, )([A-Z]\w+ [\w./-]+): /g, (about, object) =>
       redactSecrets(`${about}x`).endsWith('x') ? about : `${object}, `,
@@ -52,7 +59,8 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
   // Drop an unclosed quote, because a truncated error may end in the middle of a secret value.
   const whole = flat.split('"').length % 2 === 0 ? `${flat.slice(0, flat.lastIndexOf('"'))}…` : flat
   // If the manifest cannot be parsed, its secret values are unknown, so cut the error text at the first quotation mark.
-  const shown = fault === null ? whole : `${fault} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
+  const shown =
+    parseError === null ? whole : `${parseError} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
   return redactSecrets(shown).slice(0, REASON_MAX)
 }
 

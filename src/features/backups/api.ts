@@ -9,7 +9,7 @@ import { outcomeOf } from '../../host/base/outcome.ts'
 
 const BACKUP_MS = 3_600_000
 
-const backupSchema = z.object({
+export const backupSchema = z.object({
   id: z.string(),
   name: z.string(),
   at: z.string(),
@@ -36,7 +36,7 @@ export const backupListSchema = documentOf({
 })
 
 /** Describes which manifests a restore applies. `Takeover` in takeover.ts explains the fields. */
-const takeoverSchema = z.object({
+export const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),
   present: manifestListSchema,

@@ -31,7 +31,7 @@ export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): 
 
 const timeOf = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
 
-function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
+export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
   const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
   return {
     id,

@@ -37,7 +37,10 @@ const unwritten = (what: string, why: string): BackupError =>
     'check that the disk of muster’s state directory is writable and has free space, then try again',
   )
 
-/** Explains a failure to unpack. A failed system call points to the disk, and any other error to the backup. */
+/**
+ * Builds the error for a backup that failed to unpack. A failed system call is reported as a disk problem, and any
+ * other error as a damaged backup.
+ */
 export const unopened = (what: string, error: unknown): BackupError => {
   const isOfSystem = error instanceof Error && 'syscall' in error
   return (isOfSystem ? unwritten : damaged)(what, errorText(error))

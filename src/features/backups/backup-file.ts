@@ -64,6 +64,10 @@ export const backupHeaderSchema = z.object({
   /** The snapshot status from etcdutl, or null if etcdutl was not run. */
   status: z.object({ revision: z.number(), keys: z.number() }).nullable(),
   isScheduled: z.boolean(),
+  /** The names of the image archives that belong to this backup (image-copies.ts). */
+  images: z.array(z.string().max(64)).optional(),
+  /** The ID of the other cluster's backup from which this cluster was recovered. */
+  restoredFrom: digestSchema.optional(),
   salt: z.base64().max(64),
   /** A key check value, which shows whether a token can decrypt this backup. */
   lock: z.string().max(64),
@@ -81,7 +85,7 @@ export interface CheckedBackup {
 }
 
 interface WithSettings {
-  /** The cluster's settings. Null in backups of plain etcd, and in backups from early muster releases. */
+  /** The cluster's settings. Null in backups from early muster releases. */
   readonly settings: SavedSettings | null
 }
 
@@ -94,7 +98,7 @@ const sum = (...parts: readonly (string | Uint8Array)[]): Buffer => {
 const keyCheckOf = (token: Token, salt: Uint8Array): string =>
   sum('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
 
-const isEncryptedWith = (token: Token, { salt, lock }: BackupHeader): boolean =>
+export const isEncryptedWith = (token: Token, { salt, lock }: BackupHeader): boolean =>
   keyCheckOf(token, Buffer.from(salt, 'base64')) === lock
 
 export function parseHeader(

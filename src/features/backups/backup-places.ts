@@ -4,8 +4,9 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
-import { BackupFolder } from './destination.ts'
+import { type BackupDestination, BackupFolder } from './destination.ts'
 import { ExternalCopies } from './external-copies.ts'
+import { ImageCopies } from './image-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
@@ -16,7 +17,10 @@ export class BackupPlaces {
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
+  /** The configured folder and bucket. In a recovery drill they are read, but `external` copies nothing to them. */
+  readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
+  readonly images: ImageCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
   /** Jobs run one at a time, because they share the temporary directory and the disk. */
@@ -29,8 +33,15 @@ export class BackupPlaces {
     this.work = join(directory, 'work')
     this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
-    const destinations = [folder, this.s3].filter((place) => place !== null)
-    this.external = new ExternalCopies(destinations, this.local, settings.keep, options)
+    this.offSite = [folder, this.s3].filter((place) => place !== null)
+    this.images = new ImageCopies(options)
+    this.external = new ExternalCopies(
+      settings.isDrill ? [] : this.offSite,
+      this.local,
+      this.images,
+      settings.keep,
+      options,
+    )
   }
 
   /** Enables backup transfers from other servers. Call it once the peer-to-peer network has started. */
@@ -43,7 +54,7 @@ export class BackupPlaces {
     const cluster = this.#options.cluster()
     if (cluster !== null) return cluster
     throw new BackupError(
-      'this node is not in a cluster with a datastore',
+      'backups are unavailable, because this node is not in a cluster with a datastore',
       '`muster status` shows what this node is waiting for',
     )
   }
@@ -55,13 +66,13 @@ export class BackupPlaces {
   }
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {
-    const { local, external } = this
+    const { local, offSite } = this
     const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
-    if (cluster === null) return listBackups([own, ...external.places], [])
-    // Ask the other servers only if this machine is a server, because they refuse to list their backups to an agent.
+    if (cluster === null) return listBackups([own, ...offSite], [])
+    // An agent does not query the servers, because servers list their backups only to other servers.
     return isServer(cluster)
-      ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
-      : listBackups([own, ...external.places], cluster.servers)
+      ? listBackups([own, ...this.peersOf(cluster), ...offSite], [])
+      : listBackups([own, ...offSite], cluster.servers)
   }
 }
 

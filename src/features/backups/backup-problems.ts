@@ -8,7 +8,7 @@ export const UNSCHEDULED: HostProblem = {
   severity: 'info',
   message:
     'the datastore has no regular backups: this cluster was created before muster enabled them by default',
-  hint: 'write `muster: {backups: {every: 24h}}` into the configuration of all servers, or `every: 0s` to hide this message',
+  hint: 'add `muster: {backups: {every: 24h}}` to the configuration on all servers, or set `every: 0s` to hide this message',
 }
 
 /**
@@ -29,7 +29,7 @@ export function backupProblems(
           {
             code: 'backup.too-old',
             severity: 'warning',
-            message: `${age === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${age} h old`}, though one was due${why}`,
+            message: `${age === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${age} h old`}, and a scheduled backup is overdue${why}`,
             hint: '`muster snapshot save` makes a backup now, or shows why it fails',
           } as const,
         ]),

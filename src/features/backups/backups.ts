@@ -12,7 +12,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type Token, TokenError } from '../../core/base/token.ts'
-import type { KubernetesSettings, Manifest } from '../../core/kubernetes/settings.ts'
+import type { Manifest } from '../../core/kubernetes/settings.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -21,9 +21,12 @@ import type { Distribution } from '../../host/distribution/distribution.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import { BackupAfterRestore } from './after-restore.ts'
 import { BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import { BackupPlaces } from './backup-places.ts'
+import type { LastRestore } from './core/last-restore.ts'
+import type { OwnImage, Setup } from './core/setup.ts'
 import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing, ListedBackup } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
@@ -34,12 +37,14 @@ import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
 export interface BackupSettings {
-  /** Null if backups are saved only on demand. */
+  /** The backup schedule, or null if backups are saved only on demand. */
   readonly schedule: BackupSchedule | null
   /** True if the configuration sets no schedule. */
   readonly usesDefault: boolean
   /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
+  /** In a recovery drill, the folder and the bucket are only read. */
+  readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
   readonly s3: Omit<S3Options, 'origin' | 'signal'> | null
@@ -50,8 +55,8 @@ export interface BackupCluster {
   readonly network: string
   readonly kind: 'etcd' | 'k3s' | 'k0s'
   readonly self: { readonly id: NodeId; readonly name: string }
-  /** The plan's latest Kubernetes settings, or null for plain etcd. */
-  readonly kubernetes: KubernetesSettings | null
+  readonly setup: Setup
+  readonly lastRestore: LastRestore | null
   /** The plan's format level. */
   readonly level?: number | undefined
   readonly isReady: boolean
@@ -67,7 +72,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   readonly settings: BackupSettings
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
   /** The file store that holds the manifests. */
-  readonly content: Pick<Content, 'find' | 'adoptLocal' | 'withhold'>
+  readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'withhold'>
   /** The bandwidth limit for transfers to other servers. */
   readonly bytesPerSecond: number | null
   /** Returns null unless this machine is in a cluster that has a datastore. */
@@ -86,6 +91,13 @@ export interface RestorableBackup extends CheckedBackup {
   readonly takeover: Takeover | null
 }
 
+export interface RecoverableBackup extends RestorableBackup {
+  /** Null if the backup does not record the cluster's setup. */
+  readonly setup: Setup | null
+  /** The backup's images that could not be added to this machine's file store. */
+  readonly lostImages: readonly (OwnImage & { readonly why: string })[]
+}
+
 /** The operations on datastore backups. They throw BackupError or DatastoreError. */
 export interface Backups {
   join(streams: Streams): Promise<void>
@@ -97,14 +109,19 @@ export interface Backups {
    * @param from a name, an ID prefix, an absolute path or an `s3://` URL
    */
   open(from: string, token: Token | null): Promise<RestorableBackup>
-  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if it is not unpacked here. */
+  /** Works like `open`, and also fetches the images, for a restore that brings back the cluster's setup too. */
+  openWithImages(from: string, token: Token | null): Promise<RecoverableBackup>
+  /** Arranges for a backup after the restore that is about to be requested. `index` is the plan's current index. */
+  beforeRestore(backup: Digest, index: number): Promise<void>
+  isDueAfterRestore(): boolean
+  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if the backup is not unpacked. */
   hold(id: Digest): Promise<readonly Manifest[] | null>
   /**
    * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
    * rollout, because the rollout takes its own datastore snapshot and may fix the cause of the failure.
    */
   beforeChange(rollout: string): Promise<void>
-  /** Saves a backup before a cluster shutdown. Retention counts it as scheduled, so it displaces no manual backup. */
+  /** Saves a backup before a cluster shutdown. It counts toward the retention limit for scheduled backups. */
   beforeShutdown(): Promise<SavedBackup>
   /**
    * Saves a backup after an app has changed. Retention counts these backups separately. Their names must begin with
@@ -113,6 +130,7 @@ export interface Backups {
   afterAppChange(): Promise<SavedBackup>
   /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
+  isDrill(): boolean
   /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -130,14 +148,16 @@ export function startBackups(options: BackupOptions): Backups {
   const peers = new PeerCopies(options, places, defaultSchedule, stopping.signal)
   const saver = new BackupSaver(options, places, peers, (cluster, all) => scheduled.noteSaved(cluster, all))
   const scheduled: ScheduledBackups = new ScheduledBackups(options, places, peers, saver, defaultSchedule)
+  const afterRestore = new BackupAfterRestore(options, saver)
   void places.jobs.run(() => places.local.clear())
 
   let isPolling = false
   const stopPolling = pollEvery(POLL_MS, () => {
     if (isPolling) return
     isPolling = true
-    void scheduled
+    void afterRestore
       .reconcile()
+      .then(() => scheduled.reconcile())
       .catch((error: unknown) => options.log('warn', 'backup.failed', { message: errorText(error) }))
       .finally(() => {
         isPolling = false
@@ -151,7 +171,11 @@ export function startBackups(options: BackupOptions): Backups {
     },
     list: () => places.list(options.cluster()),
     save: (name) => saver.save(name, false),
-    open: (from, token) => places.jobs.run(() => openForRestore(from, token, places, options)),
+    open: (from, token) => places.jobs.run(() => openForRestore(from, token, places, options, false)),
+    openWithImages: (from, token) =>
+      places.jobs.run(() => openForRestore(from, token, places, options, true)),
+    beforeRestore: (backup, index) => afterRestore.noteRequest(backup, index),
+    isDueAfterRestore: () => afterRestore.isDue,
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
@@ -161,6 +185,7 @@ export function startBackups(options: BackupOptions): Backups {
       const names = usesDefault || schedule !== null ? places.external.places.map(({ name }) => name) : []
       return names.length > 0 && options.cluster()?.isOwnDatastore ? names : []
     },
+    isDrill: () => options.settings.isDrill,
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {

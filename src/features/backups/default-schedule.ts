@@ -1,6 +1,7 @@
 /**
- * Records whether daily backups are the cluster's default, which is true only for clusters formed by newer releases.
- * Older members would reject this flag in the plan, so each server stores it in a file, and new servers ask the others.
+ * Records whether a cluster without a configured backup schedule gets daily backups. Clusters formed by older releases
+ * do not. The flag cannot be stored in the plan, because older members reject unknown fields. Instead, each server
+ * stores the flag in a file, and a new server copies it from the other servers.
  */
 
 import { readFileSync } from 'node:fs'
@@ -13,7 +14,10 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 /** The default schedule, which equals `every: 24h`. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
-/** The stored default. `new` means this machine has no cluster yet, and changes to `daily` if it helps to form one. */
+/**
+ * The content of the file that enables daily backups by default. `new` marks a fresh installation that has no cluster
+ * yet, and changes to `daily` (enabled) when the machine forms a cluster.
+ */
 type Note = 'new' | 'daily'
 
 export class DefaultSchedule {

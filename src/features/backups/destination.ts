@@ -24,7 +24,11 @@ export interface BackupDestination extends BackupSource {
   /** Stores a copy of the backup, and verifies it by reading it back. */
   put(backup: CheckedBackup, path: string): Promise<void>
   remove(name: string): Promise<void>
+  /** Returns a subfolder, which is created when something is first stored in it. */
+  below(path: string): Subfolder
 }
+
+export type Subfolder = Omit<BackupDestination, 'below'>
 
 export const BACKUP_EXTENSION = '.backup'
 export const VERIFIED_EXTENSION = '.verified'
@@ -46,6 +50,22 @@ export class BackupFolder implements BackupDestination {
 
   path(name: string): string {
     return join(this.#directory, `${name}${BACKUP_EXTENSION}`)
+  }
+
+  below(path: string): Subfolder {
+    const directory = join(this.#directory, path)
+    const folder = new BackupFolder(this.name, directory, false)
+    return {
+      name: this.name,
+      list: async () => ((await stat(directory).catch(() => null)) === null ? [] : folder.list()),
+      fetch: (name, to) => folder.fetch(name, to),
+      put: async (backup, from) => {
+        await this.#files()
+        await makeDirectoryDurably(directory)
+        await folder.put(backup, from)
+      },
+      remove: (name) => folder.remove(name),
+    }
   }
 
   async list(): Promise<StoredBackup[]> {

@@ -7,8 +7,10 @@ import { asBackupError, BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import { sendsBackup } from './core/schedule.ts'
 import type { BackupDestination, BackupFolder } from './destination.ts'
+import type { ImageCopies } from './image-copies.ts'
 import { backupsOfCluster, beyondRetention } from './list-backups.ts'
 
+type Images = Pick<ImageCopies, 'put' | 'prune'>
 type Context = Pick<FeatureContext, 'clock' | 'log' | 'count'>
 
 interface Cluster {
@@ -41,16 +43,24 @@ export class ExternalCopies {
   readonly lacking: ReadonlyMap<BackupDestination, Map<string, BackupError>>
   readonly #local: BackupFolder
   readonly #keep: number
+  readonly #images: Images
   readonly #context: Context
   #retriedAt = Number.NEGATIVE_INFINITY
   #isRetrying = false
 
   /** @param local the backups on this server's disk */
-  constructor(places: readonly BackupDestination[], local: BackupFolder, keep: number, context: Context) {
+  constructor(
+    places: readonly BackupDestination[],
+    local: BackupFolder,
+    images: Images,
+    keep: number,
+    context: Context,
+  ) {
     this.places = places
     this.lacking = new Map(places.map((place) => [place, new Map()]))
     this.#local = local
     this.#keep = keep
+    this.#images = images
     this.#context = context
   }
 
@@ -109,7 +119,17 @@ export class ExternalCopies {
             await place.put(backup, this.#local.path(about.name))
             isChanged = true
           }
-          lacks.delete(about.name)
+          try {
+            if (!gone.has(id)) await this.#images.put(place, about)
+            lacks.delete(about.name)
+          } catch (error) {
+            const { message, hint } = asBackupError(error)
+            this.#recordFailure(
+              place,
+              [backup],
+              new BackupError(`its images were not copied: ${message}`, hint),
+            )
+          }
           left.shift()
         }
       }
@@ -119,9 +139,11 @@ export class ExternalCopies {
     if (!isChanged) return
     // Deletion may fail by design: some users deny it to the credentials, and expire backups with a
     // bucket lifecycle rule.
-    await applyRetention(place, cluster, this.#keep, this.#context).catch((error: unknown) =>
-      log('info', 'backup.not-removed', { place: place.name, message: errorText(error) }),
-    )
+    await applyRetention(place, cluster, this.#keep, this.#context)
+      .then(() => this.#images.prune(place, cluster.id))
+      .catch((error: unknown) =>
+        log('info', 'backup.not-removed', { place: place.name, message: errorText(error) }),
+      )
   }
 
   #recordFailure(place: BackupDestination, backups: readonly CheckedBackup[], error: unknown): void {

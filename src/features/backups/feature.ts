@@ -7,7 +7,9 @@ import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { backupRoutes } from './backup-answers.ts'
 import type { BackupCluster, Backups } from './backups.ts'
 import { startBackups } from './backups.ts'
+import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './node-backups.ts'
+import { setupOf } from './saved-settings.ts'
 
 export function backupsFeature(context: FeatureContext): Feature & Omit<Backups, 'join'> {
   const { config, driver } = context
@@ -30,14 +32,19 @@ export function backupsFeature(context: FeatureContext): Feature & Omit<Backups,
       const self = context.members().find(({ id }) => id === context.self)
       const manifests = manifestsOf(context.settings().k3s)
       const given = await prepareRestore(command, { self, manifests, isSigned: operator !== null }, backups)
-      return 'ok' in given ? given : await send(given)
+      if ('ok' in given) return given
+      if (given.verb === 'restore' && self !== undefined)
+        await backups.beforeRestore(given.backup, driver.status().cluster.planIndex ?? 0)
+      return await send(given)
     },
   }
 }
 
 const hasDatastore = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
 
-function clusterOf({ driver, members, settings }: FeatureContext): BackupCluster | null {
+function clusterOf(context: FeatureContext): BackupCluster | null {
+  const { driver, members, settings } = context
+  const plan = driver.plan()
   const { self, cluster, distribution, act } = driver.status()
   const kubernetes = settings().k3s ?? null
   const { kind } = distribution
@@ -50,7 +57,8 @@ function clusterOf({ driver, members, settings }: FeatureContext): BackupCluster
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',
     isRestoring: act?.kind === 'reset',
-    kubernetes,
+    setup: setupOf(context),
+    lastRestore: plan && lastRestore(plan),
     isOwnDatastore: kubernetes?.external !== true,
     isFounder: driver.era()?.first.plan.members.some(({ id }) => id === self.id) === true,
     servers: members().filter(({ role }) => role === 'server'),

@@ -43,7 +43,7 @@ export async function findBackup(
     )
   const { name } = backup.about
   const own = { name: cluster.self.name, take: async () => local.path(name) }
-  const others = [...places.peersOf(cluster), ...places.external.places].map((source) => ({
+  const others = [...places.peersOf(cluster), ...places.offSite].map((source) => ({
     name: source.name,
     take: () => source.fetch(name, path).then(() => path),
   }))

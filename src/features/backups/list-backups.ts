@@ -18,7 +18,10 @@ export interface BackupListing {
 
 const LIST_MS = 10_000
 
-/** @param forbidden servers that are reported as unavailable, because this machine is an agent and may not list them */
+/**
+ * Merges the backup lists of all sources.
+ * @param forbidden servers that this machine may not query because it is an agent; they are listed as unavailable
+ */
 export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],
   forbidden: readonly { readonly name: string }[],

@@ -1,29 +1,34 @@
 /** Decrypts a backup for a restore, and deletes the decrypted copy if no restore follows. */
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat, utimes } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, isAbsolute, join } from 'node:path'
 import type { Digest } from '../../core/base/ids.ts'
 import type { Token } from '../../core/base/token.ts'
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { openedBackupPath } from '../../host/distribution/opened-backup.ts'
 import { needSpace } from '../../host/downloads/store.ts'
-import { BackupError } from './backup-errors.ts'
-import { checkBackup, openBackup } from './backup-file.ts'
+import { placeOf } from '../../host/net/shared-address/network-interface.ts'
+import { BackupError, otherToken } from './backup-errors.ts'
+import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
-import type { BackupOptions, RestorableBackup } from './backups.ts'
+import type { BackupOptions, RecoverableBackup } from './backups.ts'
+import { ownImagesOf, type Setup } from './core/setup.ts'
+import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
-import { adoptManifests, takeoverOf, unpackManifests } from './takeover.ts'
+import { adoptManifests, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
 
 /** How long the user has to confirm a restore. */
 const OPENED_MS = 60 * 60_000
 
+/** @param withSetup true if the cluster's settings and images are restored too */
 export async function openForRestore(
   from: string,
   given: Token | null,
   places: BackupPlaces,
   options: BackupOptions,
-): Promise<RestorableBackup> {
+  withSetup: boolean,
+): Promise<RecoverableBackup> {
   const { directory, distribution, log } = options
   const cluster = places.cluster()
   if (!isServer(cluster))
@@ -41,21 +46,50 @@ export async function openForRestore(
         `${from} is a backup of ${about.kind}, but this cluster runs ${cluster.kind}`,
         `create a cluster with \`distribution: {kind: ${about.kind}}\`, and restore the backup there`,
       )
+    const token = tokens.find((one) => isEncryptedWith(one, about))
+    if (token === undefined) throw otherToken(from)
     await makeDirectoryDurably(directory)
     await needSpace(directory, about.bytes, from)
     // The path depends only on the backup's ID, so a repeated command unpacks into the same directory.
     const place = openedBackupPath(directory, id)
-    const opened = await openBackup(path, tokens, place, from)
+    const opened = await openBackup(path, [token], place, from)
     await distribution.checkBackup(opened)
-    const { kind, kubernetes } = cluster
-    if (kind === 'etcd' || kubernetes === null) return { ...checked, takeover: null }
-    const here = { kind, settings: kubernetes, isSame: about.cluster === cluster.id }
-    const takeover = takeoverOf(opened.settings, here, from)
-    await unpackManifests(opened.settings, takeover, place)
-    return { ...checked, takeover }
+    const { kind } = cluster
+    const { k3s } = cluster.setup.settings
+    const setup = opened.settings?.setup ?? null
+    if (kind === 'etcd' || k3s === null) return { ...checked, setup, lostImages: [], takeover: null }
+    if (options.settings.isDrill) await refuseKubeVip(setup)
+    // Arguments that are restored too need no warning that they differ.
+    const saved = withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
+    const takeover = takeoverOf(saved, { kind, settings: k3s, isSame: about.cluster === cluster.id }, from)
+    await unpackManifests(saved, takeover, place)
+    const sources = [
+      ...(isAbsolute(from) ? [new BackupFolder(dirname(from), dirname(from), false)] : []),
+      ...places.offSite,
+    ]
+    const lostImages: RecoverableBackup['lostImages'][number][] = []
+    for (const image of withSetup && setup ? ownImagesOf(setup) : []) {
+      const why = await places.images.fetch(image, about.cluster, token, sources)
+      if (why !== null) lostImages.push({ ...image, why })
+    }
+    const remarks = [
+      ...takeover.remarks,
+      ...(setup && !withSetup ? setupWarnings(setup, cluster.setup, from) : []),
+    ]
+    return { ...checked, setup, lostImages, takeover: { ...takeover, remarks } }
   } finally {
     await rm(places.work, { recursive: true, force: true })
   }
+}
+
+/** kube-vip is part of the restored datastore, so `backups.drill` cannot keep it from taking its address. */
+async function refuseKubeVip(setup: Setup | null): Promise<void> {
+  const address = setup?.settings.k3s?.kubevip?.eip
+  if (address !== undefined && (await placeOf(address)).kind !== 'none')
+    throw new BackupError(
+      `the backup contains kube-vip, which would take the address ${address} from the live cluster`,
+      'run the drill in a different network',
+    )
 }
 
 export async function holdOpened(id: Digest, options: BackupOptions): Promise<readonly Manifest[] | null> {
@@ -63,7 +97,7 @@ export async function holdOpened(id: Digest, options: BackupOptions): Promise<re
   if (!existsSync(join(opened, 'snapshot'))) return null
   const now = new Date(options.clock.now())
   await utimes(opened, now, now)
-  return options.cluster()?.kubernetes == null ? [] : adoptManifests(opened, options.content)
+  return options.cluster()?.setup.settings.k3s == null ? [] : adoptManifests(opened, options.content)
 }
 
 /** Deletes unpacked backups that have been unused for an hour, because they contain secrets. */

@@ -95,7 +95,7 @@ export class PeerCopies {
     })
   }
 
-  /** Enables daily backups if no schedule is configured here, and they are the default on another server. */
+  /** Enables daily backups if this server has no configured schedule and another server defaults to them. */
   async #learnSchedule(peers: readonly BackupPeer[]): Promise<void> {
     if (!this.#options.settings.usesDefault || this.#defaultSchedule.isDaily) return
     const answers = await Promise.all(peers.map((peer) => withListTimeout(peer.isDaily()).catch(() => false)))

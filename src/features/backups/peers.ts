@@ -1,6 +1,6 @@
 /**
  * Transfers backups between servers with the file transfer protocol. Agents are refused: they know the token that
- * decrypts a backup, and must not learn the servers' secrets (rule 9).
+ * decrypts a backup, and must not learn the servers' secrets (rule 9 of docs/protocol.md).
  */
 import { open, stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,7 +16,10 @@ import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
 
 const PROTOCOL = '/muster/backups/2'
 const LIST = '*'
-/** A special file name that a server requests to find out whether daily backups are the cluster's default. */
+/**
+ * A reserved file name in the backup transfer protocol. A server responds that this file exists if daily backups are
+ * the cluster's default.
+ */
 const DAILY = '+'
 const LIST_BYTES_MAX = 256 * 1024
 const LIST_MAX = 128
@@ -63,11 +66,11 @@ export async function serveBackups(
     pace,
     mayHave,
     onBreach: () => undefined,
-    look: async ({ file, from }) => {
+    fileStatus: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // A server announces a new backup by asking whether this server has it. If it is missing, fetch
-      // it before responding.
+      // A server announces a new backup by asking the other servers for that file's status. So if the requested backup
+      // is missing here, download it before responding.
       if (given === null && from === null) {
         await catchUp()
         given = await find(file)
@@ -128,7 +131,7 @@ export class BackupPeer implements BackupSource {
     )
   }
 
-  /** Asks the peer to copy a backup from this server, and waits until it has. */
+  /** Asks the peer to copy a backup from this server, and waits until the copy is complete. */
   async offer(backup: string): Promise<void> {
     const { isWhole } = await this.#ask(backup, null, OFFER_MS, AbortSignal.timeout(OFFER_MS))
     if (!isWhole) throw new Error('it could not copy the backup')
@@ -173,7 +176,9 @@ export class BackupPeer implements BackupSource {
     } catch (error) {
       const isOther = error instanceof Error && error.name === 'UnsupportedProtocolError'
       throw isOther
-        ? new Error('it runs another release of muster, and shares backups once both run the same one')
+        ? new Error(
+            'it runs another release of muster; backups are shared again once both servers run the same release',
+          )
         : error
     }
   }

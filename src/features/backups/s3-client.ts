@@ -26,7 +26,7 @@ export interface BucketOptions {
 export interface BucketObject {
   readonly key: string
   readonly size: number
-  /** Last modified, milliseconds since 1970. */
+  /** The object's modification time, in milliseconds since 1970. */
   readonly at: number
   readonly tag: string
 }
@@ -96,7 +96,8 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     { step: 'build', name: 'contentMd5' },
   )
-  // Slice the body in a late step, because signing and retries need the whole body.
+  // Convert the request body into a stream of small chunks. This middleware runs after the SDK's signing and retry
+  // middleware, which both need the body as a single buffer.
   client.middlewareStack.add(
     (next) => (args) => {
       const { request } = args as { request: { body?: unknown } }

@@ -43,9 +43,9 @@ export class S3Destination implements BackupDestination {
   /** The sizes of objects that cannot be read now, such as archived objects. They are never overwritten. */
   readonly #unread = new Map<string, number>()
 
-  constructor(options: S3Options) {
+  constructor(options: S3Options, candidates: readonly BucketAddress[] = possibleBuckets(options.address)) {
     this.#options = options
-    this.#candidates = possibleBuckets(options.address)
+    this.#candidates = candidates
     const [likeliest] = this.#candidates
     if (likeliest === undefined) throw new RangeError(`${options.address} names no bucket`)
     this.#at = likeliest
@@ -68,6 +68,14 @@ export class S3Destination implements BackupDestination {
       const found = await bucket.list(`${this.#at.prefix}${key}`, null)
       return { ...this.#at, isThere: (found?.objects.length ?? 0) > 0 }
     })
+  }
+
+  below(path: string): S3Destination {
+    const candidates = this.#isFound ? [this.#at] : this.#candidates
+    return new S3Destination(
+      this.#options,
+      candidates.map((at) => ({ ...at, prefix: `${at.prefix}${path}/` })),
+    )
   }
 
   list(): Promise<StoredBackup[]> {
@@ -205,7 +213,7 @@ export class S3Destination implements BackupDestination {
       after = found.next
       if (after === null) return all
     }
-    throw new Error('there are too many objects: give the backups a prefix of their own')
+    throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
   }
 
   async #readHeader(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
@@ -239,7 +247,7 @@ async function firstBytes(bucket: BucketClient, key: string, size: number): Prom
   return bytes
 }
 
-/** How often a download is resumed, provided that each connection makes progress. */
+/** The maximum number of times that an interrupted download is resumed. Each attempt must make progress. */
 const BREAKS_MAX = 10
 
 /** Downloads an object, and resumes at the same offset if the connection breaks. */

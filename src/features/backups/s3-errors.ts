@@ -4,7 +4,10 @@ import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 
-/** The fields of an AWS SDK error. Errors are matched by shape, because `instanceof` fails across separate bundles. */
+/**
+ * The fields of an AWS SDK error. The SDK is loaded from a separate JavaScript bundle, so its errors are recognized by
+ * these fields instead of with `instanceof`.
+ */
 interface Refusal extends Error {
   readonly Region?: string
   readonly Endpoint?: string
@@ -43,16 +46,16 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked
       return 'set this machine’s clock: it is off by more than 15 minutes'
     case 'AuthorizationHeaderMalformed':
     case 'IllegalLocationConstraintException':
-      return `write the bucket’s region: backups.s3_region${Region === undefined ? '' : `: ${Region}`}`
+      return `set the bucket’s region in backups.s3_region${Region === undefined ? '' : `: ${Region}`}`
     case 'PermanentRedirect':
-      return `the bucket is in another region: write ${Endpoint ?? 'that region’s endpoint'} in backups.s3`
+      return `the bucket is in another region: use ${Endpoint ?? 'that region’s endpoint'} in backups.s3`
     case 'NoSuchBucket':
       return `create the bucket ${bucket} there, or correct backups.s3: https://HOST/BUCKET/PREFIX`
     case 'InvalidObjectState':
-      return 'the object is archived: restore it there first, and archive new backups later, because muster reads them back after the upload'
+      return 'the object is archived: restore it from archive storage first. Do not archive new backups immediately, because muster reads them back after the upload'
     case 'AccessDenied':
     case 'Forbidden':
-      return `let the keys of ${keysFile} list the bucket ${bucket}, and read, write and delete objects in it`
+      return `allow the credentials in ${keysFile} to list the bucket ${bucket}, and to read, write and delete its objects`
     default:
       return null
   }

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
+import type { Digest } from '../../core/base/ids.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { BackupError } from './backup-errors.ts'
@@ -9,8 +10,10 @@ import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
 import type { BackupPlaces } from './backup-places.ts'
 import type { BackupCluster, BackupOptions, SavedBackup } from './backups.ts'
 import type { Occasion } from './core/schedule.ts'
+import { ownImagesOf } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
-import type { ListedBackup } from './list-backups.ts'
+import { imageName } from './image-copies.ts'
+import { backupsOfCluster, type ListedBackup } from './list-backups.ts'
 import type { PeerCopies } from './peer-copies.ts'
 import { settingsToSave } from './saved-settings.ts'
 
@@ -34,13 +37,14 @@ export class BackupSaver {
     return this.#saving > 0
   }
 
-  async save(name: string | null, isScheduled: boolean): Promise<SavedBackup> {
+  /** @param restored the ID of the backup that has just been restored */
+  async save(name: string | null, isScheduled: boolean, restored?: Digest): Promise<SavedBackup> {
     if (name !== null) {
       if (!BACKUP_NAME.test(name)) throw invalidName(name)
       const { backups } = await this.#places.list(this.#options.cluster())
       if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
     }
-    return this.#replicate(this.#places.jobs.run(() => this.#make(name, isScheduled)))
+    return this.#replicate(this.#places.jobs.run(() => this.#make(name, isScheduled, restored)))
   }
 
   async beforeChange(rollout: string): Promise<void> {
@@ -55,7 +59,7 @@ export class BackupSaver {
     if (await made.catch(() => null)) this.#backedUpFor = rollout
   }
 
-  async #make(given: string | null, isScheduled: boolean): Promise<CheckedBackup> {
+  async #make(given: string | null, isScheduled: boolean, restored?: Digest): Promise<CheckedBackup> {
     const { distribution, content, clock, log } = this.#options
     const { local, work } = this.#places
     const cluster = this.#places.cluster()
@@ -72,16 +76,29 @@ export class BackupSaver {
     await rm(work, { recursive: true, force: true })
     await makeDirectoryDurably(work)
     try {
-      const before = (await local.list()).map(({ about }) => about.bytes)
+      const stored = await local.list()
+      const before = stored.map(({ about }) => about.bytes)
       // Require twice the largest earlier snapshot's size, because the snapshot and its encrypted copy
       // exist at the same time.
       await needSpace(work, 2 * Math.max(0, ...before), name)
       const taken = await distribution.save(work)
       // Read the manifests after taking the etcd snapshot, so that a restore never applies manifests
       // older than the data.
-      const { id: genesis, network, self, kind, kubernetes } = this.#places.cluster()
-      const saved = kubernetes && (await settingsToSave(kind, kubernetes, content.find))
-      const about = { name, at, cluster: genesis, network, node: self.name, kind, isScheduled }
+      const { id: genesis, network, self, kind, setup } = this.#places.cluster()
+      const saved = await settingsToSave(setup, content.find)
+      const images = ownImagesOf(setup).map((image) => imageName(token, image))
+      const restoredFrom = originOf(backupsOfCluster(genesis, stored), restored)
+      const about = {
+        name,
+        at,
+        cluster: genesis,
+        network,
+        node: self.name,
+        kind,
+        isScheduled,
+        images,
+        restoredFrom,
+      }
       const { version, status } = taken
       const { size: bytes } = await stat(taken.path)
       await needSpace(work, bytes, name)
@@ -146,6 +163,12 @@ type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => voi
 
 /** The length limit in the BACKUP_NAME pattern. */
 const NAME_MAX = 96
+
+/** Returns the backup from which the cluster was recovered. Each backup passes that ID on to the next one. */
+function originOf(own: readonly CheckedBackup[], restored: Digest | undefined): Digest | undefined {
+  if (restored !== undefined && !own.some(({ id }) => id === restored)) return restored
+  return own.toSorted((a, b) => b.about.at - a.about.at).flatMap(({ about }) => about.restoredFrom ?? [])[0]
+}
 
 const invalidName = (name: string): BackupError =>
   new BackupError(

@@ -1,10 +1,13 @@
-/** Defines the cluster settings that a Kubernetes backup includes. Later releases may add fields. */
+/** Defines the cluster settings that a backup includes. Later releases may add fields. */
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import * as z from 'zod'
+import { withDefaults } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
-import { type KubernetesSettings, MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
+import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { type Setup, setupSchema } from './core/setup.ts'
 
 export const savedSettingsSchema = z.object({
   manifests: z
@@ -20,23 +23,34 @@ export const savedSettingsSchema = z.object({
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
   /** The servers' arguments; null if they are not known. */
   args: z.array(z.string()).nullable(),
+  /** Absent up to 0.3.0. A setup that only a later release can parse must not prevent a restore of the datastore. */
+  setup: setupSchema.optional().catch(undefined),
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
+
+export const setupOf = ({ settings, config, driver }: FeatureContext): Setup => ({
+  settings: settings(),
+  configured: withDefaults(config.settings.cluster),
+  archives: driver.plan()?.archives ?? [],
+})
 
 export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
   Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapValue(args, flag)]))
 
-/** @param find gives the path of a file by its checksum */
+/**
+ * Collects the cluster settings and manifests for a backup. `find` returns the path of the file with a given checksum.
+ */
 export async function settingsToSave(
-  kind: string,
-  { manifests = [], server: { args } }: KubernetesSettings,
+  setup: Setup,
   find: (sha256: string) => Promise<string | null>,
 ): Promise<SavedSettings> {
+  const { k3s, distribution: kind } = setup.settings
+  const args = k3s?.server.args ?? []
   const saved: SavedSettings['manifests'] = []
-  for (const manifest of manifests) {
+  for (const manifest of k3s?.manifests ?? []) {
     const path = await find(manifest.sha256)
     const packed = path === null ? null : await promisify(gzip)(await readFile(path))
     saved.push({ ...manifest, packed: packed?.toString('base64') ?? null })
   }
-  return { manifests: saved, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args }
+  return { manifests: saved, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args, setup }
 }

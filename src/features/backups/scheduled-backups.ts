@@ -8,7 +8,7 @@ import type { BackupError } from './backup-errors.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
-import { type BackupSeen, dueSince, isOwnTurn, newestBackup, overdueMs } from './core/schedule.ts'
+import { type BackupSeen, dueSince, isOwnWindow, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { deleteStaleUnpacked } from './open-for-restore.ts'
@@ -68,12 +68,12 @@ export class ScheduledBackups {
     this.#wasReady ||= cluster.isReady
     if (!cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
-    // Retry missed uploads, unless a running backup will do so. Do not await them, so that they
-    // cannot delay a due backup.
+    // Retry failed uploads in the background, so that they cannot delay a scheduled backup. Skip this while a backup is
+    // being saved, because saving also retries the uploads.
     if (!this.#saver.isSaving) void this.#places.external.retryMissing(cluster)
     const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#state?.failure ?? null)
     if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_MS) return
-    if (dueSince(schedule, seen, this.#clock.now()) !== null) await this.#saveInOwnTurn(cluster, schedule)
+    if (dueSince(schedule, seen, this.#clock.now()) !== null) await this.#saveInOwnWindow(cluster, schedule)
   }
 
   noteSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {
@@ -98,12 +98,12 @@ export class ScheduledBackups {
     return [...backupProblems(late, failure, lacking), ...(isUnscheduled ? [UNSCHEDULED] : [])]
   }
 
-  async #saveInOwnTurn(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
+  async #saveInOwnWindow(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
     // Fetch the other servers' backups first, because one of them may already have saved the backup that is due.
     await this.#peers.catchUp()
     const due = dueSince(schedule, await this.#stored(cluster), this.#clock.now())
     const alive = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
-    if (due === null || !isOwnTurn(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now()))
+    if (due === null || !isOwnWindow(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now()))
       return
     try {
       await this.#saver.save(null, true)

@@ -9,6 +9,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
+import { SETTINGS } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
 import { parseFlags, RESERVED } from '../../core/kubernetes/reserved-flags.ts'
 import {
@@ -20,6 +21,7 @@ import {
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { BackupError } from './backup-errors.ts'
+import { differingSettings, type Setup } from './core/setup.ts'
 import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
@@ -56,7 +58,7 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
     remarks: [
       ...lost.map(
         ({ name }) =>
-          `the backup lacks the manifest ${name}, which its server had not received yet: apply it again afterwards`,
+          `the backup lacks the manifest ${name}, which the server had not received when it saved the backup: reapply the manifest after the restore`,
       ),
       ...(unknown.length === 0
         ? []
@@ -84,7 +86,7 @@ function checkFixedFlags(
   if (differing.length === 0) return written(unknown, here)
   const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
   throw new BackupError(
-    `${what} is from a cluster with ${needed}, but this one has ${found}, which k3s accepts only when a cluster is created`,
+    `${what} is from a cluster with ${needed}, but this one has ${found}, and k3s cannot change these flags after a cluster is created`,
     `nothing was changed. Create the cluster again with ${needed} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
   )
 }
@@ -104,6 +106,20 @@ function argumentWarnings(saved: readonly string[], { kind, settings }: Restorin
   ]
   if (sides.length === 0) return []
   return [`distribution.args stay as they are: ${sides.join(', and ')}. \`muster config edit\` changes them`]
+}
+
+/** Names the settings and images of a backup that a restore of the datastore alone does not bring back. */
+export function setupWarnings(saved: Setup, current: Setup, what: string): string[] {
+  const left = new Set([
+    ...differingSettings(saved.settings, current.settings).map((name) => SETTINGS[name].keys[0]),
+    ...saved.archives
+      .filter(({ sha256 }) => !current.archives.some((one) => one.sha256 === sha256))
+      .map(({ app }) => `the uploaded images of ${app}`),
+  ])
+  if (left.size === 0) return []
+  return [
+    `these differ from the backup, and stay as they are: ${[...left].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${what}\``,
+  ]
 }
 
 const LIST = 'manifests.json'

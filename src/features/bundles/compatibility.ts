@@ -8,7 +8,7 @@ export interface BundleTarget {
   /** The plan's settings, or the configured settings before there is a plan. */
   readonly settings: ClusterSettings
   readonly etcd: EtcdArchives
-  readonly isFounded: boolean
+  readonly isFormed: boolean
   /** This machine's GOARCH name, or null if Kubernetes is not available for its CPU. */
   readonly arch: string | null
 }
@@ -19,13 +19,13 @@ export interface Incompatibility {
 }
 
 /**
- * Returns why a bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the configured
- * files, or the machines would wait for them forever. Once the cluster exists, a bundle may contain other files for a
- * later upgrade.
+ * Returns why an offline bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the
+ * files that the configuration names, because the machines cannot start without them. Afterwards, different versions
+ * are accepted, because they may be meant for an upgrade.
  */
 export function findIncompatibility(
   manifest: BundleManifest,
-  { settings, etcd, isFounded, arch }: BundleTarget,
+  { settings, etcd, isFormed, arch }: BundleTarget,
 ): Incompatibility | null {
   const { distribution, files } = manifest
   const programs = files.filter(({ what }) => what === 'program')
@@ -39,7 +39,7 @@ export function findIncompatibility(
       message: `the bundle contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
       hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this bundle on a machine with a matching architecture`,
     }
-  if (isFounded || !files.some(isForDistribution)) return null
+  if (isFormed || !files.some(isForDistribution)) return null
   const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
   const missing = wanted.filter(({ sha256 }) => !has(files, sha256))
   if (missing.length === 0) return null

@@ -54,7 +54,10 @@ export function startBundles(options: BundlesOptions): Bundles {
   const memory = join(stateDirectory, 'bundles.json')
   let kept: readonly BundleManifest[] = readJsonFile(memory, keptSchema) ?? []
   const loads = new SerialQueue()
-  /** The files that `get` has fetched. They are retained until the daemon stops, so that the user can copy them. */
+  /**
+   * The files requested with `muster bundle fetch`. They are exempt from garbage collection until the daemon stops, so
+   * that the CLI can copy them out of the content store.
+   */
   const got = new Set<string>()
   /** The bundle that is being loaded. Its files must not be garbage-collected in the meantime. */
   let arriving: BundleManifest | null = null
@@ -75,12 +78,12 @@ export function startBundles(options: BundlesOptions): Bundles {
     const here = {
       settings: settings ?? configured,
       etcd,
-      isFounded: settings !== null,
+      isFormed: settings !== null,
       arch: ownArchitecture(),
     }
     const incompatibility = findIncompatibility(manifest, here)
     if (incompatibility !== null) {
-      const message = `${path} does not fit this machine: ${incompatibility.message}`
+      const message = `${path} is not compatible with this machine: ${incompatibility.message}`
       throw new ContentError('MUSTER_E_CONTENT_FILE', message, incompatibility.hint)
     }
     arriving = manifest
@@ -89,8 +92,7 @@ export function startBundles(options: BundlesOptions): Bundles {
     for (const { sha256, size } of filesOf(manifest)) if ((await content.find(sha256)) === null) bytes += size
     const next = withNext(manifest)
     const spare = bytesWithout(kept, next)
-    // If the disk is too full, delete the oldest bundle first, but only if deleting it frees enough
-    // space for the new one.
+    // If the new bundle does not fit on the disk, delete the oldest bundle first, if that frees enough space.
     await room(stateDirectory, bytes - spare, path)
     await room(stateDirectory, bytes, path).catch(() => keep(next))
     await room(stateDirectory, bytes, path)
@@ -169,10 +171,10 @@ export function startBundles(options: BundlesOptions): Bundles {
 }
 
 const ELSEWHERE =
-  'write NAME@sha256:DIGEST, as `muster bundle load` printed it, or ask the machine where the bundle was loaded'
+  'specify NAME@sha256:DIGEST as printed by `muster bundle load`, or run this command on the machine that loaded the bundle'
 const FULL = 'free some space on the file system of the state directory, then load the bundle again'
 
-/** Returns the total size of the retained files that the `next` bundles no longer include. */
+/** Returns the disk space that is freed by keeping only the `next` bundles instead of the `kept` bundles. */
 function bytesWithout(kept: readonly BundleManifest[], next: readonly BundleManifest[]): number {
   const wanted = new Set(next.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(kept.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))

@@ -34,7 +34,7 @@ const common = {
 
 const fileSchema = z.object({
   path: z.string().regex(/^(?:program|images|manifest|os)\/[A-Za-z0-9][A-Za-z0-9._+-]{0,199}$/),
-  /** `container` is an OCI archive from which an OS image is built. */
+  /** The type of the bundled file. `container` means an OCI archive from which an OS image is built. */
   what: z.enum(['program', 'images', 'manifest', 'os', 'container']),
   ...common,
 })

@@ -3,7 +3,7 @@ import { html } from 'hono/html'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { Html } from './markup.ts'
 
-/** Larger clusters get no diagram, because the machine names would overlap. */
+/** The largest cluster for which the network diagram is drawn. With more machines, their names would overlap. */
 const MACHINES_MAX = 24
 const WIDTH = 720
 const HEIGHT = 340

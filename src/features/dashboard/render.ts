@@ -68,7 +68,7 @@ export interface DashboardContent {
   readonly status: StatusDocument
   readonly health: ClusterHealth | null
   readonly history: readonly HistoryEntry[]
-  /** Null or absent if the volumes could not be listed. */
+  /** The cluster's volumes. Null or absent if they could not be listed. */
   readonly volumes?: Listing | null
   readonly onBug?: OnBug
 }

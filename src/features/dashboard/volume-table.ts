@@ -7,7 +7,7 @@ import { type Html, withCode } from './markup.ts'
 const NEVER = html`<strong class="bad">never</strong>`
 const UNKNOWN = html`<span class="warn">unknown</span>`
 
-/** @param listing null if the daemon could not list the volumes */
+/** Renders the table of volumes. `listing` is null if the daemon could not list them. */
 export function volumeTable(listing: Listing | null, now: Date): Html {
   if (listing === null)
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
@@ -16,8 +16,8 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
     // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN
     if (offSite !== null) return html`${ago(offSite.at)} <small>${offSite.place}</small>`
-    // `places` starts with the backup server, so any further entry is an off-site copy. That copy counts as incomplete
-    // here, because it is damaged or has no matching datastore backup.
+    // The volume has no restorable off-site backup. Show "incomplete" if an off-site copy exists but is damaged or
+    // lacks a datastore backup. The first entry of `places` is a cluster server, and all later entries are off site.
     return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
   }
   const rows = listing.volumes.map((volume) => {

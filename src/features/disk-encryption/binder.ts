@@ -69,7 +69,8 @@ export class Binder {
       }
     }
     signal.throwIfAborted()
-    // Read the membership again, because an unlock server may have left the cluster during this pass.
+    // Decide which LUKS key slots to keep. Use the latest member list, because a machine that unlocks this disk may
+    // have left the cluster while the key slots were being tested.
     const { hasClearKey, drop } = settle(
       { ...clusterView(), tang },
       { bindings, hasClearKey: clearKey !== undefined },
@@ -95,7 +96,10 @@ export class Binder {
     )
   }
 
-  /** Tests the recovery key's slot with the stored passphrase, because the recovery key is not on the machine. */
+  /**
+   * Checks that the LUKS key slot for the recovery key still unlocks the disk. The user's recovery key is not on the
+   * machine, so the check uses a local copy of the key slot's passphrase.
+   */
   async #verifyRecoverySlot(jwe: string): Promise<boolean> {
     if (this.#isFresh(jwe)) return true
     try {

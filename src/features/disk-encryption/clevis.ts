@@ -19,8 +19,8 @@ export const offerSchema = z.object({
 export type Offer = z.infer<typeof offerSchema>
 
 /**
- * A placeholder URL, which curl is told to resolve to a member's current IP address. A real address cannot be used,
- * because Clevis stores the URL permanently and DHCP addresses change.
+ * The placeholder URL that Clevis stores when a cluster member acts as the Tang server. At unlock time, curl maps the
+ * host name to the member's current IP address. A stored IP address would stop working when DHCP changes it.
  */
 const MEMBER_URL = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
 /** curl settings for Clevis, which otherwise waits indefinitely for a server that does not respond. */

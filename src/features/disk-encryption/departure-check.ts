@@ -6,7 +6,10 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import { type DiskState, departureWarnings } from './core/lock-out.ts'
 import { STATE } from './disk-requests.ts'
 
-/** The timeout for a member's disk report. It is short because it delays the revocation of a stolen machine. */
+/**
+ * How long to wait for a member to report its disk encryption state. The timeout is short, because revoking a stolen
+ * machine waits for these reports.
+ */
 const ANSWER_MS = 5_000
 
 /** Returns the warnings to show before the members in `leaving`, given by ID or name, leave the cluster. */

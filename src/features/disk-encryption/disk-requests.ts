@@ -6,7 +6,7 @@ import type { DedicatedCall } from '../../host/net/rpc/call.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { diskReportSchema } from './core/lock-out.ts'
 
-/** The frame size allows a server to list one key for each of the 4,096 machines in the largest mesh. */
+/** The limits of the disk encryption RPCs. A response must fit one Tang key ID for each of up to 4,096 machines. */
 const LIMITS = {
   codec: jsonCodec({ frameBytesMax: 512 * 1024 }),
   streamsMax: 4,

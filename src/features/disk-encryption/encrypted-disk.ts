@@ -46,7 +46,7 @@ export class EncryptedDisk {
   readonly #keys: TangKeys
   readonly #loops: readonly ControllerLoop[]
   #reports: readonly MemberDisk[] = []
-  /** Members that are not encrypted. */
+  /** The IDs of the members whose disks are not encrypted. */
   readonly #unencrypted = new Set<string>()
   readonly #errors = new Map<string, string>()
 
@@ -133,7 +133,7 @@ export class EncryptedDisk {
     const { self, plan, members } = this.#options
     const others = await this.#askAll(this.#clusterView().others, true)
     const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
-    // Read the membership again, because other members may have left while the responses were collected.
+    // Use the latest member list, because machines may have left the cluster while their disk states were queried.
     const [act, current] = [
       plan()?.act,
       new Map<string, boolean>(members().map((one) => [one.id, one.alive])),

@@ -1,6 +1,6 @@
 /**
- * Adds disk encryption to the daemon. On an unencrypted machine it only checks how removing a
- * member affects other disks.
+ * Adds disk encryption to the daemon. A machine with an unencrypted disk only checks whether removing a member would
+ * leave other machines unable to unlock their disks.
  */
 
 import { EXPOSURE_HINT, encryptionOf, exposureIn, updateUnencryptedCopy } from '../../config.ts'
@@ -17,13 +17,14 @@ const COPY_MS = 60_000
 const NOT_ENCRYPTED: HostProblem = {
   code: 'disk.not-encrypted',
   severity: 'warning',
-  message: 'the cloud-config has `disk_encryption`, but this machine was installed without it',
+  message: 'the cloud-config has `disk_encryption`, but this machine was installed without encryption',
   hint: 'to encrypt the disk, remove the machine from the cluster and reinstall it with `muster image serve --wipe`',
 }
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {
   const { driver, standIn } = context
-  // Do not manage LUKS key slots from the recovery system, because that system loses its state at the next boot.
+  // Skip the management of LUKS key slots if the disk is not encrypted, or if the machine has booted the recovery OS,
+  // which does not keep its files across reboots.
   if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
     return {
@@ -41,7 +42,8 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
     plan: driver.plan,
     tang: () => encryptionOf('/')?.tang ?? null,
   })
-  // Keep the unencrypted copy of /oem's network settings current, because the next boot needs them before unlocking.
+  // Periodically copy the network settings from the encrypted /oem to unencrypted storage. At boot, the machine needs
+  // the network in order to unlock its disk.
   const copy = async (): Promise<number> => {
     updateUnencryptedCopy('/')
     return COPY_MS

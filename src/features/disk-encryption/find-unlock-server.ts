@@ -14,7 +14,8 @@ const PAUSE_MS = 250
 const ANSWERS_MAX = 8
 
 /**
- * Whether an interface is backed by hardware. Only those count, because mesh and pod interfaces appear after unlocking.
+ * Whether a network interface is physical, or is built on a physical interface. Disk unlocking can use only these,
+ * because the mesh and pod interfaces do not exist that early in the boot.
  */
 function isPhysical(name: string): boolean {
   if (/^(en|eth)/.test(name)) return true

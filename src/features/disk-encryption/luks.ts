@@ -17,7 +17,10 @@ export const RECOVERY_SLOT = 0
 const OWN_SLOTS = Array.from({ length: 24 }, (_, index) => 8 + index)
 /** Passphrases have 256 random bits and cannot be guessed, so a slow key derivation would only delay the boot. */
 const FAST_KDF = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
-/** The luksFormat options. Each Clevis binding needs 2 KiB of metadata, and 512-byte sectors fit any partition size. */
+/**
+ * The luksFormat options. The metadata area is enlarged, because each Clevis binding takes 2 KiB of it. The sector size
+ * is 512 bytes, because larger sectors require a partition size that is a multiple of them.
+ */
 const FORMAT = [
   '--type',
   'luks2',
@@ -105,13 +108,16 @@ export class Luks {
   }
 
   async addClearKey(keyFile: string): Promise<void> {
-    // Free the slots of failed attempts, which would otherwise fill the header and block every later attempt.
+    // First remove orphaned LUKS key slots from earlier failed calls. Otherwise they could use up all key slots.
     await this.drop([])
     const passphrase = newPassphrase()
     await this.add({ type: 'muster-clear', passphrase }, passphrase, keyFile)
   }
 
-  /** Removes the given key slots, and any of muster's key slots that a power cut left without a token. */
+  /**
+   * Removes the given LUKS2 key slots. It also removes muster's orphaned key slots, which have no LUKS2 token because
+   * their creation or removal was interrupted.
+   */
   async drop(slots: readonly number[]): Promise<void> {
     const { keyslots, tokens } = await this.#metadata()
     const staying: number[] = []

@@ -1,7 +1,7 @@
 /**
- * Stores this machine's Tang keys for other members' disks. Each member has its own key pair, so that members can be
- * revoked individually. The keys are stored unencrypted, because otherwise no machine could boot first after a power
- * failure.
+ * Stores the Tang keys with which this machine unlocks other members' disks. Each member has its own key pair, so that
+ * members can be revoked individually. The keys are stored outside the encrypted partition. Otherwise, after a power
+ * failure, all machines would wait for each other to unlock.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'
@@ -14,7 +14,10 @@ import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { runTool, withTempDirectory } from './tools.ts'
 
-/** Key files are named OWNER.RANDOM.PART.jwk. Discovery checks for the `exchange` file, so that is written last. */
+/**
+ * The two files of a Tang key pair, which are named OWNER.RANDOM.PART.jwk. `exchange` is written last, because this
+ * machine offers the key pair to other machines as soon as that file exists.
+ */
 const PARTS = ['sign', 'exchange']
 
 const ownerOf = (file: string): string => file.replace(/\..*/, '')
@@ -31,7 +34,10 @@ export class TangKeys {
     return [...new Set(this.#files().map(ownerOf))]
   }
 
-  /** Returns the Tang advertisement for a member. An existing key is reused, because a binding may depend on it. */
+  /**
+   * Returns the Tang advertisement (the public keys) for a member's disk. The key pair is created only once, because
+   * replacing it could leave the member unable to unlock its disk.
+   */
   offerFor(owner: string): Promise<Offer> {
     return this.#queue.run(async () => {
       const key = (await this.#completeKeyOf(owner)) ?? (await this.#make(owner))
@@ -67,7 +73,8 @@ export class TangKeys {
     return withTempDirectory(this.#places.run, async (folder) => {
       const key = `${owner}.${randomBytes(8).toString('hex')}`
       await runTool('tangd-keygen', [folder, ...PARTS])
-      // The files must be readable by tangd's user. The parent directories keep other users out.
+      // Make the key files world-readable, because tangd does not run as root. The permissions of the parent
+      // directories prevent other users from reaching the files.
       for (const part of PARTS)
         await writeDurably(this.#path(key, part), await readFile(join(folder, `${part}.jwk`)), 0o644)
       return key

@@ -6,7 +6,10 @@ import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
 
 const TOOL_MS = 120_000
 
-/** Runs a program and returns its stdout. Proxy variables are omitted, because they are not set during boot either. */
+/**
+ * Runs a program and returns its stdout. The program does not inherit variables such as HTTP_PROXY, so that a test of
+ * disk unlocking behaves like the real unlock at boot.
+ */
 export async function runTool(
   program: string,
   args: readonly string[],

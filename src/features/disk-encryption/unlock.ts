@@ -43,7 +43,7 @@ export async function unlockWithServers(
       )
     while (!ended.aborted)
   }
-  // Do not wait for the remaining attempts, which can take seconds to abort.
+  // Return as soon as one server has unlocked the disk. Aborting the requests to the other servers can take seconds.
   await Promise.race(attempts.length === 0 ? [null] : attempts.map(retry))
   return opened.signal.aborted
 }

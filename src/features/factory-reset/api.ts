@@ -7,7 +7,8 @@ import { outcomeOf } from '../../host/base/outcome.ts'
 
 export const FACTORY_RESET_ROUTES = {
   /**
-   * Prepares a machine to erase itself when it is removed with the same random ID (`mark`). A null mark is a dry run.
+   * Prepares a factory reset. The machine erases itself once it is removed from the cluster by a command that carries
+   * the same random ID (`mark`). If `mark` is null, the request is a dry run.
    */
   prepareReset: post('/v1/factory-reset', 'others', {
     request: z.strictObject({ node: boundedText(128), mark: resetMarkSchema.nullable() }),

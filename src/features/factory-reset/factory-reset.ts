@@ -1,10 +1,12 @@
 /**
- * Runs the steps of `muster node reset` on the machine that is erased.
+ * Runs the steps of `muster node reset` on the machine that is erased:
  *
- *     prepared ──the plan says it has left, for this reset──▶ ordered ──reboot──▶ erased, and a new machine
+ * 1. The command sends the machine a random reset ID (`mark`). This must happen first, because a removed machine
+ *    can no longer be called.
+ * 2. The command removes the machine from the cluster, and records the same ID in the plan.
+ * 3. The machine finds that ID in the plan, schedules the erase, and reboots as a new machine.
  *
- * A removed machine cannot be called, so the command first gives it a random mark, and then puts that mark into the
- * removal. No other removal erases anything (rule 8), and a machine is never erased while it is still a voter.
+ * A removal without the ID erases nothing (rule 8 of docs/protocol.md), and a voting server is never erased.
  */
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -31,7 +33,7 @@ const RETRY_MS = 60_000
 
 const noteSchema = z.object({
   mark: resetMarkSchema,
-  /** The ID of the boot in which the erase was scheduled, or null if it is only prepared. */
+  /** The kernel's boot ID at the time the disk erase was scheduled, or null if the erase is not scheduled yet. */
   orderedIn: z.string().nullable(),
 })
 type Note = z.infer<typeof noteSchema>
@@ -56,11 +58,12 @@ export interface FactoryResetOptions {
 
 export interface FactoryReset {
   /**
-   * Stores the reset's random ID (`mark`). If it is null, only checks that a reset is possible. Throws NoResetError.
+   * Stores the reset's random ID (`mark`), or does a dry run if `mark` is null. Throws NoResetError if a reset is
+   * impossible.
    */
   prepare(mark: string | null): Promise<ResetMethod['kind']>
   /** Runs one reconcile pass. A background loop also calls this. */
-  look(): Promise<void>
+  reconcileOnce(): Promise<void>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -103,16 +106,17 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     if (isRebooting || !isDue()) return
     if (orderedIn === null && options.resetMark() !== mark)
       throw new Error(
-        'it was offline so long that the cluster no longer knows whether it was removed for a reset',
+        'the machine was offline for so long that the cluster no longer knows whether its removal was part of a reset',
       )
     const erasing = resetMethodOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
       // would cause a reboot loop.
       await withdraw(erasing)
-      throw new Error('the machine has booted since, and its data is still there')
+      throw new Error('the machine has rebooted, but its data was not erased')
     }
-    // A removed machine may already have deleted the current token, so fall back to the rejoin settings saved earlier.
+    // Get the configuration with which the machine rejoins after its factory reset. Fall back to the copy on disk,
+    // because the machine may have deleted its network token when it was removed from the cluster.
     const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
@@ -123,11 +127,11 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   }
 
   /**
-   * False until any stale file that schedules an erase is deleted. Kairos resets and interrupted
-   * resets leave such a file.
+   * False until the daemon has deleted any stale marker file that requests a disk erase. A Kairos reset or an
+   * interrupted factory reset can leave that file behind.
    */
   let isTidy = note !== null || way === null
-  const look = (): Promise<void> =>
+  const reconcileOnce = (): Promise<void> =>
     queue.run(async () => {
       try {
         if (!isTidy && way !== null) await withdraw(way)
@@ -141,7 +145,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       }
     })
   const reconcile = async (): Promise<number> => {
-    await look()
+    await reconcileOnce()
     return lastError === null ? POLL_MS : RETRY_MS
   }
   const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
@@ -161,7 +165,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         await save({ mark, orderedIn: null })
         return kind
       }),
-    look,
+    reconcileOnce,
     problems: () => (lastError !== null && isDue() ? [failed(lastError)] : []),
     async stop() {
       await loop?.stop()
@@ -174,7 +178,7 @@ const failed = (why: string): HostProblem => ({
   code: 'reset.failed',
   severity: 'error',
   message: `this machine has left the cluster, but its factory reset failed: ${why}`,
-  hint: 'choose the reset in its boot menu, or install it again with `muster image serve --wipe`',
+  hint: 'select the reset entry in the boot menu, or reinstall the machine with `muster image serve --wipe`',
 })
 
 function methodOrNull(options: FactoryResetOptions): ResetMethod | null {

@@ -24,9 +24,9 @@ const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
 export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
 /**
- * The cloud-config for a Kairos reset. `nousers` is needed because kairos-agent otherwise refuses to reset a
- * machine without an admin user. The stage makes the active slot GRUB's default again, because after a rollback the
- * reset would keep booting the passive slot.
+ * The cloud-config for a Kairos factory reset. It sets `nousers`, because kairos-agent otherwise refuses to reset a
+ * machine without an admin user. It also makes the active slot GRUB's default, because a machine that was rolled back
+ * earlier would otherwise keep booting the passive slot.
  */
 export const KAIROS_ORDER_TEXT = `#cloud-config
 install:

@@ -42,8 +42,8 @@ export function resetHandlers(
 ): PeerCallHandler[] {
   const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
     if (from !== self) {
-      // Only servers may request a reset (rule 9). Check here, because the generic `isForServers`
-      // filter sends no error text.
+      // Only servers may request a factory reset (rule 9 of docs/protocol.md). The RPC layer could enforce this with
+      // `isForServers`, but would reject the caller without an explanation.
       if (!members().some(({ id, role }) => id === from && role === 'server'))
         return {
           ok: false,
@@ -97,6 +97,6 @@ export const resetCaller =
       .catch((error: unknown): ResetResponse => {
         if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
         const hint =
-          'bring the machine back online; or run `muster node remove NAME`, and choose the reset in its boot menu'
+          'bring the machine back online. If that is not possible, run `muster node remove NAME`, and select the reset entry in its boot menu'
         return { ok: false, message: `${name} does not answer`, hint }
       })

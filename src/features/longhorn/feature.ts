@@ -45,7 +45,8 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
         machine,
         usable.map(({ name }) => name),
       )
-    // The replicas are unknown. Let the machine leave only if it has never run Longhorn and is not going to be erased.
+    // Longhorn's replicas could not be listed, so this machine might have a volume's last replica. Allow its removal
+    // only if it has never run Longhorn and its disk will not be erased.
     const isHarmless = kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED, {})) === false
     return isHarmless ? null : unknownVolumesVeto(machine)
   },

@@ -7,7 +7,10 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 
-/** Longhorn creates this directory at startup, well before it creates the first volume. */
+/**
+ * The directory of Longhorn's replica files. Longhorn creates it at startup, which gives muster time to enable
+ * synchronous writes on it before the first volume exists.
+ */
 const REPLICAS = '/var/lib/longhorn/replicas'
 const POLL_MS = 10_000
 

@@ -15,9 +15,9 @@ export async function carryOutPull(
   { ask, log }: Pick<FeatureContext, 'ask' | 'log'>,
 ): Promise<void> {
   if (action.kind === 'end') {
-    const { fault, machine, images } = action.pod
-    if (fault !== null)
-      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: fault })
+    const { failure, machine, images } = action.pod
+    if (failure !== null)
+      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })
     // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
     await deletePod(api, action.pod, { gracePeriodSeconds: 0 })
   }
@@ -27,7 +27,7 @@ export async function carryOutPull(
   const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
   if (health === null) return failed('the machine does not report its disk usage')
-  if (!hasRoomForImages(health)) return failed('a disk of the machine is too full')
+  if (!hasRoomForImages(health)) return failed('one of the machine’s disks is too full')
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
     .then(

@@ -37,14 +37,18 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     const index = context.distribution()?.index ?? -1
     const isDue = (failoverAfterMs || address) && (index !== done.index || clock.monotonic() >= done.until)
     if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_MS
+    // A restored datastore lacks the Nodes of new machines at first, and still has the Nodes of lost machines.
+    if (context.status().restore !== undefined) return POLL_MS
     await withOwnApi(context, async (api) => {
-      const nodes = await api.nodes()
+      const names = new Set(context.members().map(({ name }) => name))
+      const nodes = (await api.nodes()).filter(({ name }) => names.has(name))
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : [])
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
       const keys = address ? repellingKeys(serversOf(nodes)) : []
       for (const service of await letBalancersTolerate(api, keys))
         context.log('info', 'balancer.tolerates', { service, taints: keys.join() })
-      // Keep checking until every member has its Node, which appears some time after the machine joins the plan.
+      // Consider the add-ons up to date only once every member has a Kubernetes Node. A new member's Node appears with
+      // a delay, and can change the number of replicas that the add-ons need.
       if (nodes.length >= context.members().length)
         done = { index, until: clock.monotonic() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
     })
@@ -83,7 +87,8 @@ const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
 /**
- * The label that Traefik's anti-affinity selects. k3s' default Traefik pod lacks it, and so can share a Node with ours.
+ * The pod label that Traefik's anti-affinity rule selects. The original Traefik pod from k3s lacks the label, so it
+ * does not keep the new replicas off its Node.
  */
 const SPREAD = { 'muster.dev/spread': 'traefik' }
 
@@ -102,7 +107,8 @@ const traefikValues = (replicas: number): string =>
         ],
       },
     },
-    // With a replica on each server there is no Node for a surge pod, so an old pod must stop first.
+    // Let a rolling update stop an old Traefik pod first. Anti-affinity allows only one pod per server, so an
+    // additional pod might have no Node to run on.
     updateStrategy: { rollingUpdate: { maxUnavailable: 1 } },
     // Point Traefik at its own Node's API server. Through the `kubernetes` Service, Traefik could stay connected to a
     // dead server, miss endpoint updates, and route to dead pods for 40 s.
@@ -137,16 +143,17 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   const found = await readObject(api, path, helmSchema)
   if (found !== null && found.metadata.annotations[WRITTEN] !== digestOf(found.spec.valuesContent)) return []
   if (chart === null || !isOfK3s(chart)) {
-    // Delete muster's HelmChartConfig, because it would override the values of a user's own chart with the same name.
+    // k3s' bundled Traefik chart is disabled, or the user has replaced it. Delete the HelmChartConfig that muster
+    // created, because it would override the values of the user's own `traefik` chart.
     if (found !== null) await api.request('DELETE', path)
     return []
   }
   const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
-  // With a single server, keep k3s' defaults, which let the pod run on any Node.
+  // If Traefik gets only one replica, set no Helm values. k3s' defaults then let its pod run on any Node.
   const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
-  // An omitted failurePolicy defaults to `reinstall` and overrides the chart's, so a failed upgrade would uninstall
-  // Traefik. `abort` is kept, because only an operator sets it.
+  // Give the HelmChartConfig the same failurePolicy as Traefik's HelmChart. The default, `reinstall`, would uninstall
+  // Traefik after a failed upgrade. If a user has set the HelmChartConfig's policy to `abort`, keep it.
   const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
   if (found === null && valuesContent === '') return []
   if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
@@ -197,7 +204,8 @@ export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   const isKeptApart =
     replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
   if (replicas === found.spec.replicas && isKeptApart) return []
-  // Adjust k3s' spread constraint: it counts old pods during a rolling update, so both new pods could share a Node.
+  // Apply CoreDNS' topology spread constraints to each Deployment revision separately. Otherwise the scheduler also
+  // counts the old pods during a rolling update, and could put all new pods on one Node.
   const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
     matchLabelKeys: ['pod-template-hash'],
     ...rule,

@@ -1,6 +1,6 @@
 /**
- * Makes the pods of k3s' load balancer tolerate the servers' taints. A LoadBalancer Service responds only on machines
- * that run such a pod, and any server may hold the shared address.
+ * Makes the pods of k3s' load balancer (ServiceLB) tolerate the servers' taints. The cluster's virtual IP address can
+ * move to any server, and a LoadBalancer Service responds there only if that server runs a ServiceLB pod.
  */
 import * as z from 'zod'
 import { acceptsPod, type Taint, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
@@ -13,7 +13,10 @@ import {
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
-/** This annotation records what muster wrote. Tolerations that differ were set by an operator, and are kept. */
+/**
+ * The Service annotation that records the tolerations that muster last set. If the Service's current tolerations
+ * differ, a user has edited them, and muster does not overwrite them.
+ */
 const WRITTEN = 'muster.dev/tolerations'
 
 const OF_K3S = tolerationsSchema.parse([
@@ -35,8 +38,8 @@ export function repellingKeys(servers: readonly { readonly taints: readonly Tain
 }
 
 /**
- * Adds tolerations for these taint keys to the LoadBalancer Services, and returns the Services that changed. If `keys`
- * is empty, old tolerations are kept, because any change restarts the load balancer pods.
+ * Adds tolerations for the given taint keys to all LoadBalancer Services, and returns the Services that changed. It
+ * does nothing if `keys` is empty, because removing obsolete tolerations would restart the load balancer pods.
  */
 export async function letBalancersTolerate(api: Requests, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []

@@ -103,7 +103,7 @@ class LeaderTerm {
   }
 
   async #watch(api: KubernetesApi): Promise<void> {
-    for (; !this.#signal.aborted; await sleep(POLL_MS, undefined, { signal: this.#signal })) {
+    for (; !this.#signal.aborted; await this.#options.clock.sleep(POLL_MS, this.#signal)) {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
       for (const item of items) this.#updateCache('ADDED', item)
@@ -123,10 +123,11 @@ class LeaderTerm {
 
   async #reconcileWhileLeading(api: KubernetesApi): Promise<void> {
     while (!this.#signal.aborted && leadsControlPlane(this.#options)) {
-      // Read the cluster state once for all resources, because most are finished and need only one step.
+      // Share one snapshot of the cluster state among all Rollout objects. Most of them are finished and change
+      // nothing, so reading the state again for each object would be wasteful.
       const seen = this.#clusterState()
       for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
-      await sleep(POLL_MS, undefined, { signal: this.#signal }).catch(() => undefined)
+      await this.#options.clock.sleep(POLL_MS, this.#signal).catch(() => undefined)
     }
   }
 
@@ -134,9 +135,11 @@ class LeaderTerm {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
     const { rollout: shown, beside, problems } = this.#options.status()
-    // Skip this pass if an internal error left the rollout out of the status, because it would wrongly look finished.
+    // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
+    // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // While `muster run --all` occupies the status field `rollout`, the OS rollout is reported in the field `beside`.
+    // Find the OS rollout. While `muster run --all` is rolling out a command, the status field `rollout` describes that
+    // command, and the OS rollout is in the field `beside`.
     const rollout = shown?.command === undefined ? shown : beside
     return {
       index,

@@ -1,9 +1,9 @@
 /**
- * Derives muster's commands from a Rollout's spec, and its status from the cluster. This module does no I/O.
+ * Decides which muster command a Rollout custom resource requires, and computes its status. This module does no I/O.
  *
- * Each generation causes at most one command, even if the leader changes. The plan's index is first written to the
- * status, and then forms the command's idempotency key. A new leader resends the command, and the plan rejects
- * duplicates.
+ * Each edit of the spec runs at most one command, even if the leader changes. Before sending the command, the leader
+ * saves the plan's current index in the resource's status, and derives an idempotency key from that index. A new leader
+ * therefore resends the command with the same key, and the duplicate is rejected.
  */
 import * as z from 'zod'
 import { assertNever } from '../../core/base/ids.ts'
@@ -28,20 +28,25 @@ export interface RolloutClusterState {
   readonly at: string
 }
 
-/** The results of preparing the image and sending the command, for the Rollout's current `metadata.generation`. */
+/**
+ * The results of the steps already run for a Rollout's current spec: preparing the OS image, and sending the resulting
+ * command to muster. A result is null until its step has run.
+ */
 export interface StepOutcomes {
   readonly image: ImageAnswer | null
   readonly answer: CommandAnswer | null
 }
 
 export interface ReconcileStep {
-  /** The status to write before running `next`, if it differs from the stored status. */
+  /**
+   * The Rollout's new status. If it has changed, the controller writes it to Kubernetes before running the next step.
+   */
   readonly status: RolloutStatus
   readonly next:
     | null
-    /** Prepare this image, and then reconcile again. */
+    /** Tells the controller to prepare this OS image, and then to reconcile again. */
     | { readonly kind: 'image'; readonly wanted: ImageRequest }
-    /** Send this command, and then reconcile again with its result. */
+    /** Tells the controller to send this command, and then to reconcile again with the result. */
     | {
         readonly kind: 'order'
         readonly command: Command
@@ -116,7 +121,10 @@ const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterStat
 
 type WantedAction = 'upgrade' | 'pause' | 'resume' | 'abort' | 'rollback' | 'limit'
 
-/** Returns the action that the spec requires. Null if nothing must change, or a later rollout has taken over. */
+/**
+ * Returns the action that a Rollout's spec calls for, such as an upgrade. Returns null if there is nothing to do, or if
+ * a newer rollout has replaced the one that this resource started.
+ */
 function wantedAction(
   status: RolloutStatus,
   spec: RolloutSpec,
@@ -165,19 +173,23 @@ function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: St
 }
 
 /**
- * Returns the spec fields that are copied to the status to detect later edits. `resume` is not copied while the rollout
- * is paused, so that an increment made during the pause takes effect afterwards.
+ * Returns the fields of a Rollout's spec that are copied to its status, so that later edits can be detected. Users
+ * increment the counter `spec.resume` to continue a halted rollout. The counter is not copied while the spec says
+ * Paused, so that an increment during the pause is still detected afterwards.
  */
 const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
   state === 'Paused' ? { state } : { state, resume }
 
-/** The rollout that this resource started; null once a later one has started. */
+/** Returns the cluster's current rollout if this Rollout resource started it, and otherwise null. */
 const ownOf = ({ rollout: number }: RolloutStatus, { rollout }: RolloutClusterState): StatusRollout | null =>
   rollout?.kind === 'os' && rollout.number === number ? rollout : null
 
 const shortHash = (...parts: readonly unknown[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 16)
 
-/** Hashes the fields that identify what a rollout installs. Changing the limits does not start a new rollout. */
+/**
+ * Hashes the spec fields that define which OS image to install. A new rollout starts when this hash changes, so fields
+ * such as `maxUnavailable` are left out.
+ */
 const imagesOf = ({ images, version, architectures, signatures }: RolloutSpec): string =>
   shortHash(images, version, architectures, signatures)
 
@@ -206,7 +218,9 @@ const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UN
 function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
   if (signatures.length > 0 && signatures.length !== references.length)
-    return { refused: `${references.length} images have ${signatures.length} signatures: give one for each` }
+    return {
+      refused: `the spec has ${references.length} images but ${signatures.length} signatures: specify one signature per image`,
+    }
   const source = references.find((word) => /^(?:docker|ref):/.test(word))
   if (source === undefined) {
     const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
@@ -226,7 +240,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
   return { version: version ?? image.version, images: image.images }
 }
 
-const DISTRIBUTION_BUSY = 'waiting for the rollout of Kubernetes to end'
+const DISTRIBUTION_BUSY = 'waiting for the Kubernetes rollout to finish'
 const isDistributionBusy = ({ rollout }: RolloutClusterState): boolean =>
   rollout?.kind === 'distribution' && rollout.state !== 'done'
 
@@ -261,7 +275,7 @@ function begun(
   })
 }
 
-/** Clears the phase and message, so that they are derived from the running rollout. */
+/** Removes `phase` and `message` from a Rollout's status, so that they are recomputed from the rollout's progress. */
 function withoutPhase({ phase: _, message: __, ...status }: RolloutStatus): RolloutStatus {
   return status
 }
@@ -300,7 +314,8 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
   const shown = [...left, ...nodes.filter(({ state }) => state === 'done')].slice(0, NODES_MAX)
   return {
     ...status,
-    // The phase stays Refused until the spec changes again. The earlier rollout continues meanwhile.
+    // If the latest edit of the spec was rejected, keep showing the phase Refused until the next edit, even though the
+    // rollout of the previous spec continues.
     ...(status.phase === 'Refused' ? {} : { phase: PHASES[own.state], message: messageOf(own, status) }),
     ...(target === null ? {} : { target }),
     done: `${done}/${all}`,

@@ -154,7 +154,7 @@ export const resourceSchema = z.object({
     generation: z.int(),
     resourceVersion: z.string().max(64),
   }),
-  /** The spec is parsed later, because it may have been stored under another release's definition. */
+  /** The spec is validated in a separate step, because it may have been written for another muster release's CRD. */
   spec: z.unknown(),
   status: rolloutStatusSchema.catch({}).default({}),
 })

@@ -1,7 +1,7 @@
 /**
- * Stops the apps for a shutdown, and starts them again. All Nodes are cordoned before any pod is deleted, so
- * replacements stay Pending. A Node annotation marks these cordons, so any server can undo them, even after restoring
- * the backup.
+ * Stops the apps for a cluster shutdown, and starts them again afterwards. All Nodes are cordoned before any pod is
+ * deleted, so that replacement pods stay Pending. The cordoned Nodes are annotated, so that any server can uncordon
+ * them later, even if the cluster is restored from a backup that was taken during the shutdown.
  */
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
@@ -21,8 +21,9 @@ const webhooksSchema = z.object({
 })
 
 /**
- * Returns the namespaces whose pods keep running. Apps need DNS and storage while they stop. Without an admission
- * webhook's pod, Kubernetes may reject the very change that would let that pod start again.
+ * Returns the namespaces whose pods keep running during a cluster shutdown. kube-system is included, because apps need
+ * DNS and storage while they stop. Namespaces with an admission webhook are included, because Kubernetes may reject
+ * requests while the webhook is down, including the requests that are needed to restart it.
  */
 async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
   const lists = await Promise.all(
@@ -38,9 +39,10 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
 }
 
 /**
- * Runs one idempotent pass of stopping the apps. Pods are deleted, because a disruption budget would block an eviction.
- * @param going the names of the machines that are shutting down; others may have no kubelet to stop a pod
- * @param asked the UIDs of the pods to stop, which the first pass fills in
+ * Cordons the Nodes and deletes the app pods. Call it repeatedly until it returns 0. Pods are deleted instead of
+ * evicted, because a PodDisruptionBudget would block an eviction.
+ * @param going the names of the machines that are shutting down; only their pods are deleted
+ * @param asked the UIDs of the pods to stop; pass an empty set, which the first call fills
  * @returns the number of pods that still run or, once that is zero, of volumes that are still attached
  */
 export async function stopApps(
@@ -65,7 +67,8 @@ export async function stopApps(
   const pods = (await Promise.all(ready.map(({ name }) => api.pods(name))))
     .flat()
     .filter((pod) => isDrainable(pod) && !spared.has(pod.metadata.namespace))
-  // Delete only the pods of the first pass, because a pod that tolerates the cordon is recreated at once.
+  // Stop only the pods that existed at the first call. A pod that tolerates cordoned Nodes is replaced immediately, so
+  // waiting for its replacements to stop would never end.
   if (asked.size === 0) for (const pod of pods) asked.add(pod.metadata.uid)
   const left = pods.filter((pod) => asked.has(pod.metadata.uid))
   await Promise.all(

@@ -20,7 +20,8 @@ export class ComingBack {
   }
 
   /**
-   * Whether all reachable servers confirm that they are not shutting down, in case this machine rebooted mid-shutdown.
+   * Whether all reachable servers confirm that they are not shutting down. The check is needed because this machine may
+   * have rebooted while the cluster shutdown was still in progress.
    */
   async isShutdownOver(ending: AbortSignal): Promise<boolean> {
     const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)

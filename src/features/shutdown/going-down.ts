@@ -19,7 +19,7 @@ import type { ShutdownMachine } from './machine.ts'
 import { MemberCalls } from './peers.ts'
 
 /** Gives access to this machine's stored shutdown state, which calls from other servers can change at any time. */
-export interface RecordHolder {
+export interface StoredShutdown {
   current(): ShutdownRecord
   change(record: ShutdownRecord): void
   /** Resolves when the last change has been written to disk, or the write has failed. */
@@ -44,13 +44,13 @@ export const otherMembers = (machine: ShutdownMachine): ClusterMember[] =>
 
 export class GoingDown {
   readonly #machine: ShutdownMachine
-  readonly #record: RecordHolder
+  readonly #record: StoredShutdown
   readonly #calls: MemberCalls
   readonly #ending = new AbortController()
   readonly #begun = new Set<string>()
   #isPoweringOff = false
 
-  constructor(machine: ShutdownMachine, record: RecordHolder) {
+  constructor(machine: ShutdownMachine, record: StoredShutdown) {
     this.#machine = machine
     this.#record = record
     const { call, uptime } = machine
@@ -66,7 +66,10 @@ export class GoingDown {
     return this.#isPoweringOff
   }
 
-  /** Advances the stage, and starts its work in the background, so that slow work cannot delay the next stage. */
+  /**
+   * Moves the shutdown to its next stage if that is due. A stage's task, such as stopping the apps, runs in the
+   * background, so that a slow task cannot hold the shutdown past the stage's deadline.
+   */
   step(): void {
     const view = this.#view()
     const { now } = this.#machine.uptime()
@@ -85,7 +88,7 @@ export class GoingDown {
       name: peer.name,
       role: peer.role,
       state: stateOfPeer(peer),
-      why: peer.said?.stays ?? null,
+      why: peer.reported?.stays ?? null,
     }))
     const state = failure === null ? 'going' : 'stays'
     return { stage, remarks, machines: [{ name, role, state, why: failure }, ...others] }

@@ -13,14 +13,16 @@ interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
 export class MemberCalls {
   readonly #options: MemberCallsOptions
   readonly #callees = new Map<NodeId, Callee>()
-  /** Each member has its own loop, so that an unreachable member does not delay the others. */
+  /**
+   * One polling loop per member, so that an unreachable member does not delay the shutdown requests to other members.
+   */
   readonly #loops = new Map<NodeId, ControllerLoop>()
 
   constructor(options: MemberCallsOptions) {
     this.#options = options
   }
 
-  /** Returns what is known about a member, and starts calling the member if it is new. */
+  /** Returns a member's last known shutdown state. The first call for a member also starts polling that member. */
   of(id: NodeId): Callee {
     if (!this.#loops.has(id)) this.#loops.set(id, this.#call(id))
     return this.#last(id)

@@ -12,10 +12,7 @@ export interface PowerSwitch {
 }
 
 const COMMAND_MS = 20_000
-/**
- * systemd's default stop timeout. Services never get longer than this, even if `muster shutdown
- * --timeout` would allow it.
- */
+/** The upper limit for a service's stop timeout during a shutdown, in seconds. It equals systemd's default. */
 const STOP_MAX_S = 90
 
 /**
@@ -50,7 +47,8 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
   }
   return {
     async off(withinMs) {
-      // Power off even if the timeouts cannot be set.
+      // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any
+      // case.
       await limit(withinMs).catch(() => undefined)
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },

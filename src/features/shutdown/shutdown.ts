@@ -30,10 +30,11 @@ export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
 const GOING_POLL_MS = 250
 const RETURNING_POLL_MS = 2_000
 /**
- * The poll interval when no shutdown runs. Polling continues because restoring a backup can bring back cordoned Nodes.
+ * How often to look for Nodes that a past shutdown left cordoned, while no shutdown is in progress. Such Nodes can
+ * appear at any time, if a user restores a backup that was taken during a shutdown.
  */
 const IDLE_POLL_MS = 60_000
-/** App alerts stay suppressed for this long after a shutdown, because all apps start at once. */
+/** How long app alerts stay suppressed when the cluster restarts after a shutdown, to give all apps time to start. */
 const APPS_START_MS = 5 * 60_000
 
 export class Shutdown {
@@ -46,7 +47,10 @@ export class Shutdown {
   /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
   #seen: RestartView | null = null
   #heldAt = Number.NEGATIVE_INFINITY
-  /** Resolves at the next change of the shutdown state, so that progress is sent before the machine powers off. */
+  /**
+   * Resolves when the shutdown state next changes. The progress stream waits on this promise, so that the CLI receives
+   * the final update before the machine powers off.
+   */
   #changed = Promise.withResolvers<void>()
 
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
@@ -111,11 +115,12 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
-    // Expire an earlier shutdown first, because after a stall this request may arrive before the loop has done so.
+    // Expire the state of any earlier shutdown first, so that the new request is not merged into it. The periodic check
+    // for expiry may not have run yet.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)
-    // Advance now, so that the response already reports the next stage.
+    // Run a shutdown step immediately, so that the response to this request reports up-to-date progress.
     if (record?.phase === 'going') this.#goingDown().step()
   }
 
@@ -187,7 +192,8 @@ export class Shutdown {
       return GOING_POLL_MS
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
-    // Stop waiting if a new shutdown request arrives, so that a hanging Kubernetes API cannot delay it.
+    // Restart the apps that the last shutdown stopped. A new shutdown request aborts `woken` and ends this wait, so
+    // that a hanging Kubernetes API call cannot delay the new shutdown.
     await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
     this.#seen = { cluster: status().cluster, nodes: members() }

@@ -16,12 +16,11 @@ import { claimSchema, type Machine, reasonSchema, savedSchema } from './core/rec
 import { snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
 import { errorOf, VolumeError } from './errors.ts'
 
-const ofPath = z.object({
-  path: z
-    .string()
-    .max(4_096)
-    .refine((path) => isAbsolute(path) && resolve(path) !== '/'),
-})
+export const volumePathSchema = z
+  .string()
+  .max(4_096)
+  .refine((path) => isAbsolute(path) && resolve(path) !== '/')
+const ofPath = z.object({ path: volumePathSchema })
 export const repositorySchema = z.object({
   address: z.string().startsWith('rest:http://'),
   password: z.string(),
@@ -109,7 +108,7 @@ export class Unanswered extends VolumeError {
   override readonly name = 'Unanswered'
 
   constructor(machine: string) {
-    super(`${machine} does not answer`, '`muster status` shows whether it is alive')
+    super(`${machine} does not answer`, 'run `muster status` to check whether the machine is reachable')
   }
 }
 

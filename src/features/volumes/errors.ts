@@ -1,3 +1,4 @@
+/** Defines the errors of volume operations. */
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
@@ -11,7 +12,7 @@ export class VolumeError extends HintedError {
   }
 }
 
-/** No consistent copy of the volume can be made. */
+/** The error that is thrown if no consistent copy of a volume can be made. */
 export class InconsistentCopy extends Error {
   override readonly name = 'InconsistentCopy'
 }

@@ -19,7 +19,7 @@ export function volumesFeature(
     ...context,
     stateDirectory: context.config.stateDirectory,
     settings: context.config.backups,
-    datastore: { ...backups, settings: context.settings },
+    datastore: { ...backups, settings: () => [context.settings(), context.driver.plan()?.archives] },
     rules: () => context.settings().k3s?.rules ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
@@ -37,7 +37,7 @@ export function volumesFeature(
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
     }),
-    peerCalls: [volumes.peerCall, lendHandler(volumes), ...leftoverHandlers(volumes)],
+    peerCalls: [...volumes.peerCalls, lendHandler(volumes), ...leftoverHandlers(volumes)],
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.ages(),
   }
@@ -55,7 +55,11 @@ function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
     ]
   const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
   if (Number.isFinite(oldest))
-    yield ['muster_volume_backup_timestamp_seconds', 'The oldest of the volumes’ newest backups', oldest]
+    yield [
+      'muster_volume_backup_timestamp_seconds',
+      'Last backup time of the least recently backed-up volume',
+      oldest,
+    ]
 }
 
 /** Turns any error into an API response, so that operators see what Kubernetes, restic or a peer reported. */

@@ -15,7 +15,10 @@ import { forwardError, VolumeError } from './errors.ts'
 import { findInSnapshot, type Repository, readFromSnapshot } from './restic.ts'
 import type { Volumes } from './volumes.ts'
 
-/** Asks a server to serve a repository read-only until the caller disconnects. `follow` lifts the call's time limit. */
+/**
+ * The peer RPC that serves a restic repository read-only until the caller disconnects. `follow` disables the RPC
+ * timeout.
+ */
 const LEND = peerCall({
   about: 'volume-repository',
   request: z.object({
@@ -69,11 +72,11 @@ async function openBackup(server: BackupServer, ask: AskPeer, request: FileReque
     )
   if (request.at === null) warnings.push(...Object.values(alternativesTo(backup, backups)).flat())
   if (chooseSnapshot(backups, { ...request, live: true }, cluster, now) !== backup)
-    warnings.push('there is a newer live copy, which --live takes')
+    warnings.push('there is a newer live copy, which you can select with --live')
   const { store } = backup
   if (backup.server === self || store === 'bucket')
     return { backup, warnings, repository: await localRepository(server, claim, store) }
-  // The iterator stays open, which keeps the repository available until the signal aborts.
+  // Leave the response stream open, because the other server serves the repository only until the stream closes.
   const items = await ask(backup.server, LEND, { claim, store, follow: true }, signal)
   return { backup, warnings, repository: LEND.item.parse((await items[Symbol.asyncIterator]().next()).value) }
 }

@@ -107,7 +107,7 @@ export async function discardCopy(
     if (volume.record?.order && path.startsWith(`${volume.path}.`))
       throw new VolumeError(
         `a job is running on ${volume.claim}`,
-        '`muster volume list` shows when it has ended',
+        'wait until `muster volume list` shows that the job has ended, then try again',
       )
   }
   await Array.fromAsync(await ask(machine, DISCARD, { path }, signal))

@@ -16,7 +16,7 @@ export interface Repository {
   readonly env?: Readonly<Record<string, string | undefined>>
 }
 
-/** restic skipped snapshots that it could not read. */
+/** The error for a listing in which restic skipped unreadable snapshots. */
 export class IncompleteListing extends VolumeError {
   override readonly name = 'IncompleteListing'
   readonly readable: Snapshot[]
@@ -27,7 +27,7 @@ export class IncompleteListing extends VolumeError {
   }
 }
 
-/** `restic check` reached the repository and found errors in it. */
+/** The error that is thrown if `restic check` reaches a repository and finds damage. */
 export class DamagedRepository extends Error {
   override readonly name = 'DamagedRepository'
 }
@@ -82,8 +82,11 @@ async function restic(repository: Repository, args: readonly string[], given: To
   }
 }
 
-/** @param like gives its chunker parameters to the new repository, so that copies between the two are deduplicated */
-export const createRepository = (repository: Repository, pace: Pace, like?: Repository) =>
+/**
+ * Creates a restic repository. It reuses the chunker parameters of `like`, so that copies between them are
+ * deduplicated.
+ */
+export const createRepository = (repository: Repository, pace: Pace, like?: Omit<Repository, 'password'>) =>
   restic(
     { ...like, ...repository },
     ['init', ...(like ? ['--copy-chunker-params', '--from-repo', like.address] : [])],
@@ -114,7 +117,8 @@ export function saveDirectory(
 }
 
 /**
- * A script that makes files sparse. It preserves their mtime and capabilities, which fallocate changes, in the file $0.
+ * A script that makes files sparse. fallocate changes a file's mtime and capabilities, so the script saves them on the
+ * temporary file $0 and restores them afterwards.
  */
 const DIG_HOLES = `keep() { cp --attributes-only --preserve=mode,timestamps,xattr "$@"; }
 for file; do keep "$file" "$0"; fallocate --dig-holes "$file" || :; keep "$0" "$file"; rm "$0"; done`
@@ -231,7 +235,7 @@ export const copySnapshots = (from: Repository, to: Repository, ids: readonly st
           ),
   })
 
-/** @param isTight the disk has no space for repacking, so only fully unused pack files are deleted */
+/** Deletes snapshots and prunes their data. If `isTight` is set, repacking is skipped because the disk is too full. */
 export async function forgetAndPrune(
   repository: Repository,
   ids: readonly string[],

@@ -7,7 +7,7 @@ import { VolumeError } from './errors.ts'
  * The share of a disk that must stay free. The kubelet deletes images below 15%, and with k3s evicts pods below 5%.
  * A restore may use more space than a backup, because an app is waiting for it.
  */
-const RESERVES = { backup: 0.15, restore: 0.06 } as const
+export const RESERVES = { backup: 0.15, restore: 0.06 } as const
 export type Purpose = keyof typeof RESERVES
 
 /** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
@@ -24,8 +24,8 @@ export async function requireRoom(directory: string, bytes: number, purpose: Pur
   const lacking = bytes - (bavail - share * blocks) * bsize
   if (lacking <= 0 && ffree >= share * files) return
   throw new NoRoom(
-    `the disk of ${directory} lacks ${lacking > 0 ? inMebibytes(lacking) : 'inodes'}, since muster leaves ${Math.round(100 * share)} % of it free`,
-    'make room on that disk',
+    `the disk that holds ${directory} lacks ${lacking > 0 ? inMebibytes(lacking) : 'inodes'}, because muster keeps ${Math.round(100 * share)} % of it free`,
+    'free up space on that disk',
   )
 }
 

@@ -43,7 +43,7 @@ export async function runTool(tool: string, args: readonly string[], options: To
     cwd,
     env: { PATH: process.env.PATH, LC_ALL: 'C', TZ: 'UTC', ...env },
     isEnvWhole: true,
-    // restic 0.14 removes its lock only on SIGINT.
+    // Stop tools with SIGINT, because restic 0.14 leaves its repository locked if it is stopped with any other signal.
     killSignal: 'SIGINT',
   })
   signal.throwIfAborted()

@@ -37,6 +37,7 @@ import { isLate, volumeProblems } from './core/problems.ts'
 import { offSiteOf, otherServerOf } from './core/protection.ts'
 import type { ClusterView, LocalVolume } from './core/record.ts'
 import { awaitsRecovery } from './core/record.ts'
+import { diskUsageHandler, diskUsageProblems } from './disk-usage.ts'
 import { errorOf, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
 import { readInventory } from './kubernetes/inventory.ts'
@@ -47,7 +48,7 @@ import { freezerRoot } from './machine/writers.ts'
 
 export interface VolumesOptions
   extends LocalControlPlane,
-    Pick<FeatureContext, 'clock' | 'members' | 'send'> {
+    Pick<FeatureContext, 'ask' | 'clock' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
   readonly settings: BackupSettings
@@ -61,13 +62,14 @@ export interface VolumesOptions
 export class Volumes {
   readonly #options: VolumesOptions
   readonly machine: VolumeMachine
-  readonly peerCall: PeerCallHandler
+  readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
   readonly #stores: Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #seen: { readonly volumes: readonly LocalVolume[]; readonly view: ClusterView } | null = null
   readonly #apps: AppBackups
+  #diskProblems: readonly HostProblem[] = []
 
   constructor(options: VolumesOptions) {
     this.#options = options
@@ -104,6 +106,7 @@ export class Volumes {
         isCoalesced: true,
       }),
       passes,
+      new ControllerLoop({ reconcile: () => this.#checkDisks(), onError, isCoalesced: true }),
       new ControllerLoop({
         reconcile: () => this.machine.sweep().then(() => IDLE_MS),
         onError,
@@ -117,7 +120,7 @@ export class Volumes {
         ...(s3 === null ? [] : [bucketStore({ ...s3, origin, signal: passes.stopped })]),
       ],
     }
-    this.peerCall = volumeCallHandler({
+    const jobCalls = volumeCallHandler({
       ...this.machine.handlers,
       backups: (asked, signal) => this.withServer((server) => backupsHere(server, asked, signal)),
       wake: async () => {
@@ -125,9 +128,10 @@ export class Volumes {
         return null
       },
     })
+    this.peerCalls = [jobCalls, diskUsageHandler(options.clock, passes.stopped)]
   }
 
-  /** @param isBrief omits the hostPaths, which require reading all pods */
+  /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
   list(isBrief: boolean): Promise<Listing> {
     return this.withServer(async ({ api }) => {
       const { volumes, unsaved } = await readInventory(api)
@@ -165,7 +169,9 @@ export class Volumes {
   }
 
   problems(): HostProblem[] {
-    return this.#seen === null ? [] : volumeProblems(this.#seen.volumes, this.#seen.view)
+    return this.#seen === null
+      ? []
+      : [...this.#diskProblems, ...volumeProblems(this.#seen.volumes, this.#seen.view)]
   }
 
   /** Does not wait for jobs to end, because every job tolerates being interrupted at any point. */
@@ -195,6 +201,13 @@ export class Volumes {
     this.#seen = volumes?.length ? { volumes, view: this.#view() } : null
   }
 
+  async #checkDisks(): Promise<number> {
+    const seen = this.#seen
+    this.#diskProblems =
+      seen === null ? [] : await diskUsageProblems(this.#options.ask, seen.volumes, seen.view.machines)
+    return IDLE_MS
+  }
+
   async #backUpApps(): Promise<number> {
     const { volumes } = this.#scheduler
     if (
@@ -222,7 +235,7 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
       })),
-      external: this.#stores.external.map((store) => store.place()),
+      external: this.#options.datastore.isDrill() ? [] : this.#stores.external.map((store) => store.place()),
       placesWithApp: this.#apps.placesWithApp,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),
@@ -230,8 +243,8 @@ export class Volumes {
   }
 
   /**
-   * Whether this machine runs volume jobs. Readiness is ignored, because a busy, unready server's
-   * API usually still works.
+   * Whether this machine runs volume jobs. Readiness is ignored, because the API of an overloaded server usually still
+   * works.
    */
   #isBackupServer(): boolean {
     const kind = this.#options.distribution()?.kind ?? 'none'

@@ -154,7 +154,8 @@ async function* linesOf<T>(
     }
     if (!isEndless && !response.complete && !signal.aborted) throw connectionLost()
   } catch (error) {
-    // For an endless stream, a closed connection only means that the daemon has exited.
+    // A stream marked `isEndless`, such as the event log, runs until the daemon exits. A closed connection is the
+    // normal end of such a stream, so it is not reported as an error.
     const ended = response !== undefined && isEndless && !(error instanceof DaemonApiError)
     if (!signal.aborted && !ended) throw isKnown(error) ? error : connectionLost(error)
   } finally {
@@ -251,7 +252,7 @@ function unreachable(socketPath: string, error: NodeJS.ErrnoException): Error {
   }
   return new NoDaemonError(
     `no daemon answers at ${socketPath}${error.code === undefined ? '' : ` (${error.code})`}`,
-    'start it with `systemctl start muster`, or in the foreground with `muster up`; or name its socket with --socket; `muster doctor` shows why the daemon cannot start',
+    'start it with `systemctl start muster`, or in the foreground with `muster up`. If that fails, run `muster doctor`. If the daemon uses a different socket, pass --socket',
     { cause: error },
   )
 }

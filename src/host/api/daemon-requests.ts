@@ -42,7 +42,7 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
 export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
   withRefusal(bytes.then((bytes) => ({ bytes })))
 
-/** Asks a member whether it serves the file with a given checksum. The response has one item if so. */
+/** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */
 export const FILE_CALL = peerCall({
   about: 'file',
   request: z.object({ sha256: artefactSchema.shape.sha256 }),
@@ -59,7 +59,8 @@ export async function isOnAnotherMember(
   ask: AskPeer,
 ): Promise<boolean> {
   const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
-  // Ask servers first, because remote clients usually upload to a server.
+  // Only a few members are asked whether they have the file. Prefer servers, because remote clients usually upload
+  // their files to a server.
   const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
   const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
     if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true

@@ -31,7 +31,7 @@ import {
 } from './routing.ts'
 import type { DaemonParts, DaemonView } from './view.ts'
 
-/** The route handlers that the daemon must provide, because this file does not implement them. */
+/** The API route handlers that the daemon must supply: all except those that `handlersOver` implements. */
 export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof handlersOver>>
 
 export interface RouteOptions {
@@ -57,7 +57,8 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
   const own = handlersOver(view)
   const all = [
     ...Object.entries(ROUTES).flatMap(([name, route]) =>
-      // The cast is safe, because the type DaemonView requires a handler for every route that is not in `own`.
+      // Each route's handler comes from this file (`own`) or else from the daemon (`view`). The cast is safe, because
+      // the type of `view` requires a handler for every route that `own` lacks.
       bindRoutes({ [name]: route as Route }, (name in own ? own : view) as never),
     ),
     ...ORDER_ROUTES.flatMap((order) =>

@@ -27,7 +27,10 @@ interface SettingsBefore {
   stop(): Promise<void>
 }
 
-/** @param planned returns the plan's settings, which include the previous ones (`before`) only during a rollout */
+/**
+ * Watches the cluster's k3s or k0s settings, and stores the previous settings on disk for a later rollback.
+ * @param planned returns the plan's settings, which include the previous ones (`before`) only during a rollout
+ */
 export function trackPreviousSettings(
   stateDirectory: string,
   planned: () => PlanSettings | null,
@@ -44,7 +47,8 @@ export function trackPreviousSettings(
     if (plan === null || plan.index === seen) return
     seen = plan.index
     const { k3s } = plan.settings
-    // Do not record new settings while their rollout is in progress, because the rollout may still fail.
+    // Record new Kubernetes settings only after their rollout has ended (`plan.before` is set until then). Otherwise,
+    // the settings of a failed rollout could later be offered as the target of a rollback.
     if (k3s === null || plan.before != null) return
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
@@ -60,7 +64,8 @@ export function trackPreviousSettings(
       const plan = planned()
       if (plan === null) return null
       const before = plan.before ?? remembered?.before ?? null
-      // Keep the current manifests in a rollback: an older manifest would delete resources that were added since.
+      // Combine the previous settings, which a rollback restores, with the current manifests. Restoring an older
+      // manifest would delete the Kubernetes resources that were added to it since.
       return { ...plan, before: before && withSharedOf(before, plan.settings.k3s) }
     },
     stop: async () => {

@@ -27,7 +27,10 @@ const may = (
   [server, agent, operator, reader, page, token]: readonly [Right, Right, Right, Right, Right, Right],
 ): Permission => ({ what, server, agent, operator, reader, page, token })
 
-/** The permissions that routes can require. Columns: server, agent, operator, reader, read-only dashboard, token. */
+/**
+ * The permission table. The six values in each row apply to local users on a server, local users on an agent, operator
+ * keys, reader keys, the read-only dashboard, and anyone with the network token.
+ */
 export const PERMISSIONS = {
   see: may('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
   read: may('read logs, events, support archives, traffic, app health and volume lists, without secrets', [
@@ -107,7 +110,7 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
       ? 'you cannot do this with a reader’s key, which only shows the status, logs and events'
-      : // Released clients match the start of this message.
+      : // Do not reword the start of this message: released clients recognise the error by that text.
         'this concerns only one machine, and is not available through remote access',
     hint: isForOperators
       ? 'use an operator’s key: pass it to `muster context add`'

@@ -38,9 +38,7 @@ const orderSchema = z.looseObject({
   ...issuerSchema.shape,
   ...overrideSchema.shape,
   operator: signedSchema.nullable().default(null),
-  /**
-   * An idempotency key for commands that may be retried: a name, and the plan's version number at the first attempt.
-   */
+  /** An idempotency key, so that a retried command runs only once. `index` is the plan version at the first try. */
   once: z
     .strictObject({ name: z.string().min(1).max(256), index: countSchema })
     .nullable()

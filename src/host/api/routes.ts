@@ -60,7 +60,7 @@ export const ROUTES = {
   /** Returns the metrics in Prometheus' text format. */
   metrics: get('/metrics', 'see', {}),
 
-  /** `logs` and `support` query the machine `node` (default: this machine), and return 409 if it is unreachable. */
+  /** Returns the logs of the requested node (default: this machine), or status 409 if the node is unreachable. */
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
 
@@ -129,7 +129,7 @@ export const ROUTES = {
   takeManifest: post('/v1/manifests', 'prepare', {
     request: z.strictObject({ name: boundedText(200), text: z.string().min(1) }),
     answer: takenFileSchema,
-    // Allows for 8 MiB of text plus JSON escaping, which doubles each newline.
+    // The body limit allows for an 8 MiB manifest plus the overhead of JSON escaping.
     bytesMax: 10 * 1024 ** 2,
   }),
   /** Proposes a disaster recovery from the surviving members. `from` selects the node whose datastore is kept. */
@@ -162,12 +162,12 @@ export const ROUTES = {
     isSecret: true,
   }),
 
-  /** Asks for permission to start a `muster run` command on this machine under the disruption lock. */
+  /** Asks for permission to start a `muster run` command, once this machine holds the cluster-wide lock for it. */
   beginGuardedCommand: post('/v1/errand/begin', 'act', {
     request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
     answer: commandAnswerSchema,
   }),
-  /** Drains this machine before a `muster run` command starts. Responds with `later` until the drain is complete. */
+  /** Drains this node for a `muster run` command. Until the drain is complete, the response asks for a retry. */
   drainForGuardedCommand: post('/v1/errand/drain', 'act', {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,
@@ -191,7 +191,7 @@ export const ROUTES = {
   events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
 } satisfies RouteTable
 
-/** The permission that each cluster command requires. Each command has its own route. */
+/** The permission that an API client needs for each cluster command. */
 const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   approve: 'command',
   revoke: 'command',

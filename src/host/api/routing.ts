@@ -136,7 +136,7 @@ function badBody({ issues: [issue] }: z.ZodError): Refusal {
   return {
     code: 'MUSTER_E_API_BODY',
     message: `the request is not the JSON that this command expects${what}`,
-    hint: 'send the command’s arguments; adopt and reset take {}',
+    hint: 'send the command’s arguments as a JSON object, or {} if the command has none',
   }
 }
 

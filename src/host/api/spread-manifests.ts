@@ -34,8 +34,9 @@ interface Servers {
 }
 
 /**
- * Copies a manifest to a majority of the servers. Does nothing on an agent, because servers fetch a manifest from an
- * agent only after the manifest is in the plan.
+ * Copies an uploaded Kubernetes manifest to a majority of the servers. Does nothing if this machine is an agent,
+ * because servers accept such copy requests only from other servers. They download an agent's manifest later, once the
+ * plan refers to it.
  */
 export async function spreadManifest(
   { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
@@ -65,6 +66,6 @@ export async function spreadManifest(
   return {
     ok: false,
     message: `too few servers could store the manifest ${name}: ${errors.join('; ')}`,
-    hint: 'nothing was changed; see `muster status` for the servers, then repeat the command',
+    hint: 'nothing was changed; check with `muster status` that the servers are reachable, then repeat the command',
   }
 }

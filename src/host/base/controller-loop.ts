@@ -10,8 +10,8 @@ import { coalescedSleep } from './shared-timer.ts'
 
 export interface Controller {
   /**
-   * Runs one reconcile pass, and returns the finite delay until the next pass, in milliseconds.
-   * @param woken is aborted by `wake` and by `stop`, so that a long pass can end early
+   * Runs one reconcile pass, and returns the delay until the next pass in milliseconds (never Infinity).
+   * @param woken aborts when the loop is woken or stopped, so that a long pass can end early
    */
   reconcile(woken: AbortSignal): Promise<number>
   /**

@@ -78,11 +78,13 @@ export class KeyedRateLimits {
   }
 
   take(key: string, now: number): boolean {
-    if (this.#all.size >= KEYS_MAX) {
-      for (const [other, budget] of this.#all) if (budget.isFull(now)) this.#all.delete(other)
-    }
     const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    if (this.#all.size < KEYS_MAX) this.#all.set(key, budget)
+    // Delete and reinsert the key, so that the map stays ordered by last use. A full map then evicts an idle sender.
+    // Evicting a busy sender would reset its rate limit.
+    this.#all.delete(key)
+    const [oldest] = this.#all.keys()
+    if (oldest !== undefined && this.#all.size >= KEYS_MAX) this.#all.delete(oldest)
+    this.#all.set(key, budget)
     return budget.take(1, now)
   }
 }

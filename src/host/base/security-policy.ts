@@ -17,7 +17,7 @@ const SELINUX: PolicyDenial = { module: 'SELinux', logCommand: 'ausearch -m avc 
 /** The programs that muster runs and that have a profile in AppArmor 5.0. */
 const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
 
-/** @param error the program's standard error, or the reason why it did not start */
+/** Returns the security module that probably caused `error` (the program's stderr or spawn error), or null. */
 export function likelyDenial(program: string, error: string, read = readOrNull): PolicyDenial | null {
   const isAccessDenied = /Permission denied|EACCES/.test(error)
   if (!isAccessDenied && !error.includes('Operation not permitted')) return null
@@ -29,7 +29,8 @@ export function likelyDenial(program: string, error: string, read = readOrNull):
   const profiles = read('/sys/kernel/security/apparmor/profiles')?.split('\n')
   if (profiles?.includes(`${name} (enforce)`)) return APPARMOR
   const isMusterConfined = read('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
-  // A container cannot list the host's AppArmor profiles, but those profiles still confine programs in the container.
+  // Inside a container, the host's AppArmor profiles apply but cannot be listed. In that case, assume that the program
+  // may be confined if AppArmor ships a profile for it.
   const mayBeConfined = profiles === undefined && UPSTREAM_PROFILES.includes(name)
   return isAccessDenied && (isMusterConfined || mayBeConfined) ? APPARMOR : null
 }

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const ROUND_MS = 1_000
-/** The minimum time between two rounds of polls. */
+/** Polls may run ahead of the shared timer when the daemon is awake anyway, but only this long after they last ran. */
 const EARLY_MS = 700
 
 interface Poll {
@@ -70,6 +70,7 @@ export async function coalescedSleep(ms: number, signal: AbortSignal): Promise<v
 export function runDuePolls(): void {
   if (performance.now() - roundAt < EARLY_MS) return
   roundAt = performance.now()
-  // Run the polls in a microtask, so that an exception does not reach the caller.
+  // Run the periodic poll callbacks in a microtask, so that an exception in one of them is not thrown at this
+  // function's caller.
   queueMicrotask(round)
 }

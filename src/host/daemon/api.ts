@@ -48,7 +48,7 @@ export async function openApi(base: DaemonContext, view: DaemonView): Promise<Lo
 
 export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
   const { bugs, config, features, log, metrics, token, opened, keep, end } = base
-  const { mesh, content, distribution, errands, driver } = parts
+  const { mesh, content, distribution, commandWatch, driver } = parts
   const remembered = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
@@ -68,17 +68,18 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
         bugs.note,
       ),
     traffic: () => mesh.traffic(),
-    health: startHealthPoller({ status: driver.status, ask }).look,
+    health: startHealthPoller({ status: driver.status, ask }).poll,
     settings: remembered.known,
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     async order(command, by) {
-      const self = driver.status().nodes.find(({ id }) => id === base.identity.id)
+      const self = () => driver.status().nodes.find(({ id }) => id === base.identity.id)
       const given = withDowntime(command, by, config.os.acceptDowntime)
       return architectureMismatch(command, self) ?? (await sendThroughFeatures(features, driver, given, by))
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
-      (await refusalToLeave(features, departure, allowUnchecked)) ?? yes('no feature objects'),
+      (await refusalToLeave(features, departure, allowUnchecked)) ??
+      yes('the safety checks allow this machine to leave the cluster'),
     image: async (wanted, signal) => withRefusal((await parts.slots).offer(wanted, signal)),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)
@@ -100,7 +101,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
       return parts.guardedCommandDrain.ask(attempt)
     },
     cancelGuardedCommand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
-    endGuardedCommand: errands.ended,
+    endGuardedCommand: commandWatch.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
     departureWarnings: async ({ leaving }) => ({

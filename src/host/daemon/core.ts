@@ -14,13 +14,13 @@ import { shortApps } from '../distribution/kubernetes/short-apps.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
+import { readBootstrapLevels, saveBootstrapLevels } from '../state/bootstrap-levels-file.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
+import { readDowntime, saveDowntime } from '../state/downtime-file.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
-import { readFounderLevels, saveFounderLevels } from '../state/founder-levels-file.ts'
 import { keepSigns, readHardwareIds } from '../state/hardware-ids-file.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
-import { keepSilence, readSilence } from '../state/silence-file.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
@@ -37,7 +37,10 @@ export interface Core {
 
 type FirstChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
 
-/** Runs the preflight checks during startup on a new machine. A cluster member defers them, to restart quickly. */
+/**
+ * Runs the preflight checks at startup. Skips them if this machine is already in a cluster, so that it restarts
+ * quickly.
+ */
 export async function runFirstChecks({
   config,
   cluster,
@@ -60,8 +63,8 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     fingerprint: machineFingerprint(),
     signs: machineHardwareIds(),
     knownSigns: readHardwareIds(stateDirectory),
-    silence: readSilence(stateDirectory),
-    founderLevels: readFounderLevels(stateDirectory),
+    downtime: readDowntime(stateDirectory),
+    bootstrapLevels: readBootstrapLevels(stateDirectory),
     boot: bootId(),
     shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
@@ -98,7 +101,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
 function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = base
   const { stateDirectory } = config
-  const { mesh, names, sharedAddress, distribution, slots, errands, guardedCommandOrders } = parts
+  const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandOrders } = parts
   const { send, dial, publish, lookup, shun } = network
   const problemsOfPart = (problems: CoreHost['problems']) =>
     guarded(bugs.note, 'status.problems.machine', problems, [])
@@ -110,7 +113,7 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     lookup,
     shun,
     save: base.store.save,
-    saveFounderLevels: (levels) => saveFounderLevels(stateDirectory, levels),
+    saveBootstrapLevels: (levels) => saveBootstrapLevels(stateDirectory, levels),
     orderMesh: (order) => {
       mesh.apply(order)
       names.update(config.names ? meshNames(order) : [])
@@ -124,14 +127,15 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderServing: parts.serving.apply,
     orderGuardedCommand: guardedCommandOrders.apply,
-    watchGuardedCommand: errands.watch,
+    watchGuardedCommand: commandWatch.watch,
     renewNetwork: (rotation) => {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // Ignore write errors, because saving the node's state to the same disk will also fail and be reported.
+    // Ignore a failure to save the hardware IDs or the downtime record. The node's main state file is on the same disk,
+    // and a failure to save that file is reported to the operator.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
-    keepSilence: (silence) => void keepSilence(stateDirectory, silence).catch(() => undefined),
+    saveDowntime: (downtime) => void saveDowntime(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
       ...config.warnings,
       ...redactor.problems(base.problems.flatMap(problemsOfPart)),

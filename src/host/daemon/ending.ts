@@ -36,15 +36,18 @@ export async function runUntilEnded(
   log.write('info', 'daemon.ending', { how: ending })
   const limitMs = ending === 'interrupted' ? INTERRUPTED_MS : STOP_MS
   const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
-  // A failure to stop all components yields exit code 1 only after Ctrl-C. After `muster reset`, that exit code would
-  // make systemd restart the daemon.
+  // Exit with code 1 if the daemon failed, or if it could not stop cleanly after Ctrl-C. Other exits use code 0 even
+  // after an unclean stop, because systemd would otherwise restart the daemon after `muster reset`.
   return ending === 'failed' || (ending === 'interrupted' && !isClosed) ? 1 : 0
 }
 
 /** Runs `close` with a timeout, and returns whether it succeeded. Errors are logged instead of thrown. */
 export async function closeWithin(limitMs: number, log: Log, close: () => Promise<void>): Promise<boolean> {
   const late = Promise.withResolvers<never>()
-  const timer = setTimeout(() => late.reject(`a part has not closed after ${limitMs / 1_000} s`), limitMs)
+  const timer = setTimeout(
+    () => late.reject(`a component has not stopped after ${limitMs / 1_000} s`),
+    limitMs,
+  )
   try {
     await Promise.race([close(), late.promise])
     return true

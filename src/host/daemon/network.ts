@@ -24,10 +24,10 @@ export async function openNetwork(
     privateKey,
     listen: config.listen,
     meshPort: config.meshPort,
-    remembered: await readRememberedPeers(config.stateDirectory),
+    remembered: readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
-      fault: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
+      validate: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
       newest: newestLeaderRecord,
     },
     isMember: driver.isMember,

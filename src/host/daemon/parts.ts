@@ -1,7 +1,13 @@
 /** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
-import { carriedError, keepCarried, undoCarried, updateUnencryptedCopy } from '../../config.ts'
+import {
+  carriedError,
+  keepCarried,
+  originOptionsOf,
+  undoCarried,
+  updateUnencryptedCopy,
+} from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -10,7 +16,7 @@ import { type Distribution, startDistribution } from '../distribution/distributi
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
-import { k3sVersionQuerier } from '../distribution/kubernetes/program/holdings.ts'
+import { k3sVersionQuerier } from '../distribution/kubernetes/program/version-query.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
@@ -96,7 +102,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     ...report,
     directory: join(config.stateDirectory, 'content'),
     bytesPerSecond: config.contentRate,
-    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    origin: originOptionsOf(config),
   })
   opened.defer(() => content.stop())
   network.onOpen((joined) => {
@@ -139,8 +145,8 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
       releases: {
         source: config.origin.k3s.reveal(),
-        origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
-        askHoldings: k3sVersionQuerier({
+        origin: originOptionsOf(config),
+        queryVersions: k3sVersionQuerier({
           status: () => core.driver.status(),
           ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
         }),
@@ -200,10 +206,10 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
 
 export interface SystemParts {
   readonly serving: Serving
-  /** Startup does not wait for the OS updater, because detecting the OS runs several programs in sequence. */
+  /** The OS updater, which manages the A/B slots. It is a promise, so that slow OS detection does not delay startup. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
-  readonly errands: GuardedCommandWatch
+  readonly commandWatch: GuardedCommandWatch
   readonly guardedCommandDrain: GuardedCommandDrain
   readonly guardedCommandOrders: GuardedCommandRunner
 }
@@ -232,7 +238,7 @@ export function startSystemParts(
       admit: (system) => {
         for (const feature of features) feature.checkImage?.(system)
       },
-      fault: () =>
+      check: () =>
         carriedError(
           '/',
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
@@ -265,10 +271,10 @@ export function startSystemParts(
   })
   opened.defer(() => rebooters.stop())
   problems.push(rebooters.problems)
-  const errands = startGuardedCommandWatch({
+  const commandWatch = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
-  opened.defer(() => errands.stop())
+  opened.defer(() => commandWatch.stop())
   const guardedCommandDrain = startGuardedCommandDrain({
     mark: join(config.stateDirectory, 'errand.emptied'),
     drainer,
@@ -290,7 +296,7 @@ export function startSystemParts(
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => guardedCommandOrders.stop())
-  return { serving, slots, rebooters, errands, guardedCommandDrain, guardedCommandOrders }
+  return { serving, slots, rebooters, commandWatch, guardedCommandDrain, guardedCommandOrders }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {
@@ -303,8 +309,8 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // Start this controller even if machine names are disabled locally, because this machine may become the leader, which
-  // publishes the names to the cluster DNS.
+  // Start the controller that publishes machine names in CoreDNS, even if `names` is off in this machine's
+  // configuration. In that case, the controller removes the entries that this machine published earlier.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

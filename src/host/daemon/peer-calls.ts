@@ -6,7 +6,7 @@ import { isServer } from '../../core/plan/plan.ts'
 import { FILE_CALL } from '../api/daemon-requests.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
-import { HOLDING_CALL } from '../distribution/kubernetes/program/holdings.ts'
+import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
 import { handleCall } from '../net/rpc/call.ts'
 import { type Peers, startPeers } from '../net/rpc/peers.ts'
@@ -43,9 +43,9 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   const own = [
     ...diagnosticCalls(base, parts),
     ...parts.serving.peerCalls,
-    // Machines ask which k3s or k0s binaries their peers have before they download one.
+    // Tells a peer which k3s or k0s binary it can download from this machine.
     handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerProgram(request)) ?? []].flat()),
-    handleCall(HOLDING_CALL, async (request) => [await distribution.holding(request)]),
+    handleCall(K3S_VERSION_CALL, async (request) => [await distribution.versionReport(request)]),
     handleCall(STORE_CALL, async (file, signal, from) => {
       if (!isServerInPlan(from)) return []
       await content.adoptFromPeer(file, signal)
@@ -104,7 +104,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     handleCall(APPS_CALL, async ({ brief }) =>
       new Redactor(await secrets()).redactAll(await health.apps(brief)),
     ),
-    handleCall(APP_WARNINGS_CALL, async () => [await health.remarks()]),
+    handleCall(APP_WARNINGS_CALL, async () => [await health.appWarnings()]),
     handleCall(VOLUMES_CALL, () => health.volumes()),
     handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),
     handleCall(COMMAND_OUTPUT_CALL, async () => {

@@ -1,5 +1,6 @@
 /** Starts the features, and connects them to the daemon. */
 
+import { originOptionsOf } from '../../config.ts'
 import type { DaemonView } from '../api/view.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
@@ -30,7 +31,7 @@ export function runFeatures(
     ask,
     send,
     onBug: base.bugs.note,
-    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    origin: originOptionsOf(config),
     settings: () => base.core.settings(),
     withoutSecrets: (text) => base.redactor.text(text),
   })

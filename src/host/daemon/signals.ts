@@ -5,7 +5,8 @@ import type { Metrics } from '../observe/metrics/metrics.ts'
 import type { DaemonExit } from './ending.ts'
 
 /**
- * A second SIGINT within this time is ignored, because npx and shells forward duplicates. A later one exits at once.
+ * Repeated SIGINTs within this time count as one, because npx and shells forward duplicates. A second SIGINT after this
+ * time makes the daemon exit immediately.
  */
 const DUPLICATE_SIGINT_MS = 1_000
 

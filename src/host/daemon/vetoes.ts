@@ -15,8 +15,8 @@ import type { Feature } from './feature.ts'
 const DEPARTURE_CHECK_MS = 60_000
 
 /**
- * Collects the features' objections to a machine leaving or rebooting. A feature that throws or times out counts as
- * objecting, with `isUnknown` set.
+ * Asks each feature whether it vetoes a machine's removal or reboot. If a feature's check throws or times out, the
+ * result is a veto marked `isUnknown`.
  */
 async function collectVetoes(
   features: readonly Feature[],

@@ -63,7 +63,7 @@ async function checkFreeSpace(directory: string): Promise<void> {
   const needed = (await bytesIn(directory)) + SPARE_BYTES
   if (free >= needed) return
   throw noSpace(
-    `muster first copies ${directory}, which needs ${inMebibytes(needed)}, but only ${inMebibytes(free)} are free`,
+    `muster must first make a safety copy of ${directory}, which needs ${inMebibytes(needed)}, but only ${inMebibytes(free)} are free`,
   )
 }
 
@@ -91,8 +91,8 @@ export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
   `before-${epoch}-${genesis.slice(0, 12)}`
 
 /**
- * Rolls back interrupted datastore restores by putting back the safety copy of the directory. A restore counts as
- * complete, and is kept, once its epoch has been written to the marker file (`found`).
+ * Rolls back interrupted datastore restores by putting back the safety copy of the directory. A completed restore is
+ * kept. It is recognised by the marker file (`found`), which then records the restore's epoch (generation number).
  */
 export async function undoRestore(directory: string, found: Marker | null, wanted: Marker): Promise<void> {
   const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis

@@ -45,8 +45,8 @@ export const RESTORE_HINT =
 export const foreignData = (path: string, found: Marker | null, wanted: Marker): DatastoreError =>
   failure(
     'datastore.foreign-data',
-    `${path} holds the datastore of ${describe(found)}, but this node belongs to ${describe(wanted)}; muster leaves that data alone`,
-    `if nobody needs that data here, move it away: \`mv ${path} ${path}.old\`; muster then continues by itself`,
+    `${path} holds the datastore of ${describe(found)}, but this node belongs to ${describe(wanted)}; muster does not modify that data`,
+    `if you do not need that data on this machine, move it away: \`mv ${path} ${path}.old\`; muster then continues automatically`,
   )
 
 export const noData = (path: string, cluster: ServerAndPeers): DatastoreError =>
@@ -60,7 +60,7 @@ export const noKubernetes = (endpoint: string, { ca, client }: CredentialPaths):
   failure(
     'datastore.no-kubernetes',
     'this cluster runs only etcd, so there is no kubeconfig',
-    `to connect to etcd, run this on a server: \`ETCDCTL_API=3 etcdctl --endpoints=${endpoint} --cacert=${ca} --cert=${client} --key=${client} endpoint health\` (for etcdctl: apt install etcd-client)`,
+    `to connect to etcd, run this on a server: \`ETCDCTL_API=3 etcdctl --endpoints=${endpoint} --cacert=${ca} --cert=${client} --key=${client} endpoint health\` (to install etcdctl: apt install etcd-client)`,
   )
 
 export const meshOnlyCluster = (): DatastoreError =>
@@ -74,14 +74,14 @@ export const memberRemoved = (path: string): DatastoreError =>
   failure(
     'datastore.member-removed',
     'the datastore has permanently removed this member, so the etcd data on this machine can no longer be used',
-    `the node joins again by itself once all servers run this release of muster, and the old data stays in ${path}; or run \`muster reset\` here to join as a new node`,
+    `the node rejoins automatically once all servers run this release of muster, and keeps its old data in ${path}. To join as a new node instead, run \`muster reset\` on this machine`,
   )
 
 export const staleMember = (cluster: ServerAndPeers): DatastoreError =>
   failure(
     'datastore.stale-member',
-    `the datastore still counts ${cluster.self.name} as a voter, but the data of that member is gone from this machine`,
-    `put the data directory back; if it is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
+    `the datastore still counts ${cluster.self.name} as a voter, but that member’s data is missing from this machine`,
+    `put the etcd data directory back; if the data is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
 export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPeers): DatastoreError =>
@@ -113,15 +113,15 @@ export const etcdNotFetched = (cause: Pick<HostProblem, 'message' | 'hint'> | nu
 export const notAnEtcdRelease = (why: string): DatastoreError =>
   failure(
     'datastore.not-fetched',
-    `could not unpack etcd from the file that muster.distribution.download names: ${why}`,
-    'name an official release archive, such as etcd-v3.5.21-linux-amd64.tar.gz, and its checksum',
+    `could not unpack etcd from the file configured in muster.distribution.download: ${why}`,
+    'specify an official release archive, such as etcd-v3.5.21-linux-amd64.tar.gz, and its checksum',
   )
 
 export const unusableEtcd = (binary: string, output: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
     `${binary} does not start: ${output.trim().slice(0, 300) || 'no output'}`,
-    `muster keeps trying; \`${binary} --version\` shows the error, and prints a version once etcd works`,
+    `muster keeps trying; run \`${binary} --version\` to see the full error`,
   )
 
 export const notExecutable = (binary: string): DatastoreError =>
@@ -131,35 +131,35 @@ export const brokenEtcd = (binary: string, found: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
     `${binary} is ${found}`,
-    `replace the file with an etcd binary for this machine; if it came with Debian's package: \`apt-get install --reinstall etcd-server\``,
+    `replace the file with an etcd binary for this machine; if the file came from Debian's package, run \`apt-get install --reinstall etcd-server\``,
   )
 
 export const slowEtcd = (binary: string, seconds: number): DatastoreError =>
   failure(
     'datastore.etcd-slow',
     `\`${binary} --version\` did not answer within ${seconds} s: the disk or the CPU is too slow or too busy`,
-    'muster keeps trying; `top` shows what keeps this machine busy, and `dmesg` whether a disk is failing',
+    'muster keeps trying; check the CPU load with `top`, and look for disk errors with `dmesg`',
   )
 
 export const unknownEtcd = (binary: string, version: string, known: readonly string[]): DatastoreError =>
   failure(
     'datastore.etcd-version',
     `${binary} is etcd ${version}, but muster supports only ${known.join(' and ')}`,
-    'name an etcd 3.5 release in muster.distribution.download, or install etcd-server from Debian 12 or 13; muster has not touched any data',
+    'specify an etcd 3.5 release in muster.distribution.download, or install etcd-server from Debian 12 or 13; muster has not touched any data',
   )
 
 export const portTaken = (address: string, port: number): DatastoreError =>
   failure(
     'datastore.port-taken',
     `TCP port ${port} on ${address} is taken by another program`,
-    `\`ss -tlnp sport = :${port}\` shows the program; if it is the etcd that Debian's package starts: \`systemctl disable --now etcd\``,
+    `\`ss -tlnp sport = :${port}\` shows the program; if that is Debian's own etcd service, stop the service with \`systemctl disable --now etcd\``,
   )
 
 export const addressMissing = (address: string): DatastoreError =>
   failure(
     'datastore.address-missing',
     `this machine does not have the address ${address}, on which its datastore member must listen`,
-    'the address appears when the mesh interface is up; without the mesh (vpn.mode none), a server’s address must not change',
+    'wait for the mesh interface to come up. If the mesh is disabled (vpn.mode none), restore this IP address, because a server’s address must not change',
   )
 
 export const noSpace = (what: string): DatastoreError =>
@@ -170,7 +170,7 @@ export const noSpace = (what: string): DatastoreError =>
   )
 
 const MAKE_ROOM =
-  'make room with etcdctl (`apt install etcd-client`), as docs/troubleshooting.md says under “A full datastore”'
+  'free up space with etcdctl (`apt install etcd-client`), as described in docs/troubleshooting.md under “A full datastore”'
 
 /** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
@@ -179,7 +179,7 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   message: SPACE_ALARM,
   hint:
     kind === 'k3s'
-      ? `raise the quota from 2 GiB to 8 GiB: \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore; or ${MAKE_ROOM}`
+      ? `raise the quota from 2 GiB to 8 GiB with \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore. Alternatively, ${MAKE_ROOM}`
       : MAKE_ROOM,
 })
 
@@ -190,8 +190,8 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
 export const unwritable = (output: string): DatastoreError =>
   failure(
     'datastore.directory-unusable',
-    `the datastore’s disk refuses writes: ${output}`,
-    'reboot this machine, so that it checks its disks; if the problem returns, replace the disk or SD card (`dmesg` shows its errors)',
+    `the datastore cannot write to its disk: ${output}`,
+    'reboot this machine to run a file system check; if the problem returns, replace the disk or SD card (`dmesg` shows disk errors)',
   )
 
 export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreError =>
@@ -215,7 +215,7 @@ export const unusableDirectory = (path: string, reason: string): DatastoreError 
 export const noMemberReachable = (names: readonly string[], reason: string): DatastoreError =>
   failure(
     'datastore.no-member-reachable',
-    `no healthy member of the datastore answers (${names.join(', ') || 'the plan names none'}): ${reason}`,
+    `cannot reach any healthy datastore member (${names.join(', ') || 'the plan names none'}): ${reason}`,
     'muster keeps trying; check those members with `muster status`',
   )
 
@@ -243,14 +243,14 @@ export const restoreFailed = (output: string): DatastoreError =>
 export const backupMissing = (id: string, path: string): DatastoreError =>
   failure(
     'datastore.backup-missing',
-    `the datastore must be restored from the backup ${id.slice(0, 12)}, but ${path} does not contain it`,
-    'end this restore with `muster lock break N` (`muster lock list` shows N): another server continues with its own data; then restore again',
+    `the datastore must be restored from the backup ${id.slice(0, 12)}, but ${path} does not contain that backup`,
+    'cancel this restore with `muster lock break N` (`muster lock list` shows N), so that the cluster resumes from another server’s data. Then start the restore again',
   )
 
 export const nothingToSave = (): DatastoreError =>
   failure(
     'datastore.nothing-to-save',
-    'this machine has no healthy member of the datastore',
+    'this machine has no healthy datastore member to back up',
     'save the backup on a server that `muster status` shows as ready',
   )
 
@@ -265,34 +265,34 @@ export const keepsFailing = (times: number, how: string, output: string): Datast
   failure(
     'datastore.keeps-failing',
     `etcd exited ${times} times in a row (${how}); its last message: ${output}`,
-    '`muster logs --k3s` shows its full output; muster keeps restarting it, with increasing delays',
+    '`muster logs --k3s` shows etcd’s full output; muster keeps restarting etcd, with increasing delays',
   )
 
 export const forceNewClusterFailed = (output: string): DatastoreError =>
   failure(
     'datastore.keeps-failing',
-    `etcd could not be reset to this one member (--force-new-cluster); its last message: ${output}`,
-    '`muster logs --k3s` shows its full output; muster keeps trying, and has saved a copy of the data beside it',
+    `etcd could not be reset to a single-member cluster (--force-new-cluster); its last message: ${output}`,
+    '`muster logs --k3s` shows etcd’s full output; muster keeps trying, and has saved a copy of the data directory',
   )
 
 export const notAnswering = (): HostProblem => ({
   code: 'datastore.not-answering',
   severity: 'warning',
-  message: 'etcd is running but does not answer',
-  hint: 'the reason may be a slow disk or a large log; `muster logs --k3s` shows etcd’s full output',
+  message: 'etcd is running but does not respond',
+  hint: 'the disk may be slow, or etcd may be replaying a large write-ahead log; `muster logs --k3s` shows etcd’s full output',
 })
 
 export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
   severity: 'error',
   message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
-  hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most of them are permanently lost, run `muster recover`',
+  hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most servers are permanently lost, run `muster recover`',
 })
 
 export const movedAside = (paths: readonly string[]): HostProblem => ({
   code: 'datastore.moved-aside',
   severity: 'info',
-  message: `data of an abandoned datastore was moved aside: ${paths.join(', ')}`,
+  message: `datastore files that are no longer in use were moved aside: ${paths.join(', ')}`,
   hint: 'delete the data when you no longer need it; muster never deletes it',
 })
 
@@ -315,7 +315,7 @@ export function problemOf(error: unknown, directory: string): HostProblem {
       return failure(
         'datastore.failed',
         message,
-        'muster keeps trying; if the problem stays, report it with the file that `muster support` writes',
+        'muster keeps trying; if the problem persists, report it with the file that `muster support` writes',
       ).problem
   }
 }

@@ -17,8 +17,8 @@ import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernet
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
 import { ownArchitecture } from './kubernetes/program/elf.ts'
 import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
-import type { Holding, HoldingRequest } from './kubernetes/program/holdings.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
+import type { VersionQuery, VersionReport } from './kubernetes/program/version-query.ts'
 import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
 import { DatastoreReconciler } from './reconciler/reconciler.ts'
@@ -38,14 +38,14 @@ export interface Distribution {
   /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
   offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
   /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
-  holding(request: HoldingRequest): Promise<Holding>
+  versionReport(request: VersionQuery): Promise<VersionReport>
   readonly drainer: NodeDrainer
   /** Stops reconciling. With `keep`, k3s, k0s or etcd keeps running, and the next daemon adopts the process. */
   stop(keep?: boolean): Promise<void>
 }
 
 export interface DistributionOptions {
-  /** The distribution (k3s, k0s or etcd) whose data muster looks for on disk until the plan names a distribution. */
+  /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */
   readonly expected?: DistributionKind
   /** The state directory for standalone etcd. */
   readonly directory: string
@@ -90,7 +90,7 @@ class SwitchingDistribution implements Distribution {
   #order: DistributionOrder | null = null
   #change: Promise<void> | null = null
   #isStopped = false
-  /** Deletes the downloaded k3s or k0s files once the cluster no longer runs Kubernetes. */
+  /** The downloaded k3s or k0s files, which are deleted once the cluster no longer runs Kubernetes. */
   readonly #left: SharedFiles
   readonly #stopping = new AbortController()
 
@@ -132,8 +132,8 @@ class SwitchingDistribution implements Distribution {
   }
 
   /**
-   * Whether the downloaded Kubernetes files can be deleted. The kind `none` is not sufficient by itself, because the
-   * kind is also `none` while the cluster's settings are still unknown.
+   * Whether the cluster is known not to run Kubernetes, so that the downloaded k3s or k0s files can be deleted. A
+   * `kind` of `none` alone does not prove that, because `kind` is also `none` until the cluster's settings are known.
    */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
@@ -157,15 +157,17 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.offerProgram(request)
   }
 
-  holding(request: HoldingRequest): Promise<Holding> {
-    return this.#reconciler.holding(request)
+  versionReport(request: VersionQuery): Promise<VersionReport> {
+    return this.#reconciler.versionReport(request)
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {
     return this.#reconciler.checkBackup(backup)
   }
 
-  /** Looks up the reconciler on each call, because a switch of distribution replaces it. */
+  /**
+   * Forwards each call to the current reconciler, which changes when the machine switches between etcd, k3s and k0s.
+   */
   readonly drainer: NodeDrainer = {
     drain: (signal) => this.#reconciler.drainer.drain(signal),
     uncordon: () => this.#reconciler.drainer.uncordon(),

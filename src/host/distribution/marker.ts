@@ -13,14 +13,17 @@ export interface Marker {
 
 /**
  * The state of the datastore's data on disk. Unreadable data counts as present, because treating it as absent could
- * bootstrap a second cluster (rule 4).
+ * bootstrap a second cluster (rule 4 of docs/protocol.md).
  */
 export interface DataState {
   /** Whether etcd has started here before. It then resumes as the same member, regardless of its bootstrap flags. */
   readonly hasLog: boolean
   /** Whether any cluster data exists: a write-ahead log, files from an unfinished start, or CA keys. */
   readonly isPresent: boolean
-  /** The marker file, or null if it is missing or unreadable. A marker without data means that etcd never started. */
+  /**
+   * The contents of the marker file, which identifies the cluster that owns the data. It is null if the file is missing
+   * or unreadable. The file is written before etcd first starts, so it can exist without any data.
+   */
   readonly marker: Marker | null
 }
 
@@ -39,8 +42,8 @@ export function readMarker(path: string): Marker | null {
 }
 
 /**
- * Whether a datastore reset may reuse the data on disk (`found`). The data must belong to the same cluster, and its
- * epoch must be below the wanted epoch but not below `made`, in which the datastore was created.
+ * Whether a datastore reset may reuse the data on disk (`found`). The data must be from an earlier generation (epoch)
+ * of the same cluster, and must not predate `made`, the epoch in which the current datastore was created.
  */
 export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
   found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch

@@ -3,11 +3,11 @@ import type { WriteLog } from '../base/log/log.ts'
 
 export interface NodeDrainer {
   /**
-   * Resolves when nothing new is scheduled here and everything that can move has moved. Idempotent.
+   * Cordons this machine and evicts the pods that can run elsewhere. The call is idempotent.
    * @returns whether {@link uncordon} is needed afterwards
    */
   drain(signal: AbortSignal): Promise<boolean>
-  /** Removes muster's cordon, but not an operator's. It is idempotent, so retry if the API rejects the request. */
+  /** Uncordons the Node, unless an operator cordoned it. The call is idempotent, and can be retried after an error. */
   uncordon(): Promise<void>
 }
 
@@ -23,7 +23,7 @@ export class DrainError extends Error {
   }
 }
 
-/** A drain that timed out with pods remaining. This is the only drain error that a caller may ignore to reboot. */
+/** Thrown when a drain times out with pods remaining. A caller may still reboot, unlike after other drain errors. */
 export class PodsRemainError extends DrainError {}
 
 /** Returns a drainer that does nothing, for machines that run no pods. */

@@ -20,7 +20,7 @@ export const POLL_IDLE_MS = 60_000
 /** The bounds of the restart backoff, which doubles with each consecutive exit. */
 export const RESTART_MIN_MS = 1_000
 export const RESTART_MAX_MS = 30_000
-/** A process that has run for this long resets the restart backoff. */
+/** How long a process must run without exiting before its restart backoff is reset. */
 export const STABLE_MS = 60_000
 /**
  * The backoff between bootstrap attempts. Each attempt leaves up to 128 MiB of etcd logs, which muster never deletes. A
@@ -51,9 +51,9 @@ export const END_GRACE_MS = 5_000
 
 /** How long a usually transient problem must persist before the status shows it. */
 export const PATIENCE_MS = 5_000
-/** How long etcd may lack a leader before that is reported. With a quorum, an election takes at most two timeouts. */
+/** How long etcd may lack a leader before muster reports a problem. An election takes up to two election timeouts. */
 export const NO_LEADER_GRACE_MS = 10_000
-/** How long etcd may be unresponsive before that is reported. Replaying a large log from a slow disk blocks it. */
+/** How long etcd may be unresponsive before muster reports a problem. This allows for a slow log replay at startup. */
 export const NO_RESPONSE_GRACE_MS = 30_000
 
 /** The delay before an abandoned etcd learner is removed. A healthy joining server is a learner for only seconds. */
@@ -63,7 +63,7 @@ export const POLL_EVICT_MS = 1_000
 
 /** The poll interval just after a start of k3s or k0s. It is slower than etcd's, because k3s takes 30 s to start. */
 export const KUBERNETES_POLL_FAST_MS = 500
-/** How long k3s or k0s may be unready before its log is scanned. A healthy start has stopped logging errors by then. */
+/** How long k3s or k0s may be unready before muster scans its log. The delay skips the errors of a normal startup. */
 export const LOG_SCAN_DELAY_MS = 15_000
 /** The minimum interval between log scans, each of which runs journalctl. */
 export const LOG_SCAN_INTERVAL_MS = 5_000
@@ -76,7 +76,7 @@ export const TARGET_MS = 30_000
  * normally switches servers by itself, unless all the servers that it knew were replaced.
  */
 export const OWN_FAILOVER_MS = 60_000
-/** How long k3s gets to remove a deleted Node's etcd member, normally a matter of moments, before muster removes it. */
+/** How long muster waits for k3s to remove a deleted Node's etcd member, before muster removes the member itself. */
 export const MEMBER_REMOVAL_MS = 30_000
 /** The timeout of a user's hook command, which may download files over a slow connection. */
 export const HOOK_MS = 600_000
@@ -90,7 +90,10 @@ export const SNAPSHOT_MS = 300_000
  */
 export const UNSTARTED_MS = 90_000
 /**
- * How long a machine that is waiting to join delays extracting k3s. If the machines share CPUs, as virtual machines do,
- * the delay lets the first server start sooner.
+ * How long a joining machine waits before it extracts k3s. The delay leaves the CPU to the first server, which then
+ * starts sooner if the machines are VMs on the same host.
  */
 export const UNPACK_AFTER_MS = 5_000
+
+/** How long containers may take to exit after a restore. The machine's other pods are down during this wait. */
+export const CONTAINER_GRACE_MS = 15_000

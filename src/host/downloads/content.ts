@@ -43,11 +43,14 @@ export interface Content {
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** Copies a local file into the store, where peers can download it. */
   adoptLocal(path: string): Promise<Artefact>
-  /** Moves a finished file on the same file system into the store. Use {@link keep} to retain the file. */
+  /**
+   * Moves a completely written file into the artefact store, which must be on the same file system. The store may
+   * delete the file again unless its checksum is passed to {@link keep}.
+   */
   adoptPart(part: PartialFile): Promise<void>
   /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
   adoptText(name: string, text: string): Promise<Artefact>
-  /** Downloads a Kubernetes manifest from another server before the plan refers to it. */
+  /** Downloads a newly uploaded Kubernetes manifest, which the plan does not list yet, from another server. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void
@@ -67,9 +70,8 @@ export interface Content {
   /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Sets the files that one component (`owner`) needs. Once all {@link ARTEFACT_OWNERS} have called this, the files
-   * that none of them needs are deleted, except running downloads and files that this daemon added with an `adopt…`
-   * method.
+   * Declares which files the component `owner` needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are
+   * deleted. Running downloads and files that this daemon added with an `adopt…` method are always kept.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
@@ -110,11 +112,14 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       return null
     }
   }
-  const look = async ({ file: sha256 }: { readonly file: string }, peer: NodeId): Promise<FileStatus> => {
+  const fileStatus = async (
+    { file: sha256 }: { readonly file: string },
+    peer: NodeId,
+  ): Promise<FileStatus> => {
     const isWithheld = withheld.has(sha256) && network?.mayHaveManifests(peer) !== true
     const given = isWithheld ? null : await open(sha256)
     const nothing = { given, wants: false, asks: false, follows: false, failed: false, wrong: null }
-    return given === null && !isWithheld ? (downloads.get(sha256)?.download.said ?? nothing) : nothing
+    return given === null && !isWithheld ? (downloads.get(sha256)?.download.status ?? nothing) : nothing
   }
 
   const onBreach = (peer: NodeId, why: string): void => {
@@ -194,7 +199,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const content: Content = {
     join: async (joined) => {
       network = joined
-      const server = { pace: sending, look, mayHave: joined.isMember, onBreach }
+      const server = { pace: sending, fileStatus, mayHave: joined.isMember, onBreach }
       await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...server })
     },
     ensure: async (given, ensuring = {}) => {

@@ -1,7 +1,7 @@
 /** Polls peers for their progress on one artefact, and tracks which peers are slow, failing or banned. */
 
 import { millis, type NodeId } from '../../core/base/ids.ts'
-import { type FileHolder, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { type FilePeer, FOLLOWERS_MAX } from '../../core/file-sources.ts'
 import { shuffled } from '../base/shuffled.ts'
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
 import type { DownloadOptions } from './download-options.ts'
@@ -13,7 +13,10 @@ import type { WrongFileReport } from './origin-record.ts'
 const POLLED_MAX = 16
 /** The timeout of a status query. It is long because a peer hashes the whole file before its first response. */
 const ANSWER_MS = 60_000
-/** The timeout of a data request. The peer has already verified the file, so it should respond immediately. */
+/**
+ * How long a peer may take to start sending a requested file. The time is short, because the peer already did the slow
+ * checksum verification when it answered the preceding status query.
+ */
 const BEGIN_MS = 10_000
 /** The base delay of the exponential backoff after a failed transfer from a peer. */
 const RETRY_MS = 1_000
@@ -68,7 +71,7 @@ export class DownloadPeers {
     return this.#sentBytes
   }
 
-  look(everyMs: number, source: NodeId | null): void {
+  poll(everyMs: number, source: NodeId | null): void {
     const network = this.#ports.network()
     if (network === null) return
     const now = performance.now()
@@ -87,7 +90,7 @@ export class DownloadPeers {
   }
 
   /** Returns the last reported download state of each member that has responded and is not banned. */
-  holders(): FileHolder[] {
+  holders(): FilePeer[] {
     const now = performance.now()
     const members = new Map(
       this.#ports
@@ -95,7 +98,7 @@ export class DownloadPeers {
         ?.members()
         .map((member) => [member.id, member]),
     )
-    return [...this.#all].flatMap(([id, { answer, ...peer }]): FileHolder[] => {
+    return [...this.#all].flatMap(([id, { answer, ...peer }]): FilePeer[] => {
       const member = members.get(id)
       if (answer === null || member === undefined || peer.bannedUntil > now) return []
       const { bytes, isWhole, wants, asks, follows, failed, followers } = answer
@@ -117,7 +120,7 @@ export class DownloadPeers {
     })
   }
 
-  /** Whether enough live members have responded to choose a download source. */
+  /** Whether enough reachable members have reported how much of the file they have, so that a source can be chosen. */
   get isComplete(): boolean {
     const alive =
       this.#ports
@@ -221,7 +224,7 @@ export class DownloadPeers {
 
   #request(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
     const network = this.#ports.network()
-    if (network === null) return Promise.reject(new Error('there is no network yet'))
+    if (network === null) return Promise.reject(new Error('the peer network has not started yet'))
     const to = { peer: id, protocol: FILE_PROTOCOL, timeoutMs: from === null ? ANSWER_MS : BEGIN_MS }
     const { pace, known } = this.#ports
     const spend = (bytes: number): Promise<void> => {

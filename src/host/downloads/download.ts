@@ -10,7 +10,7 @@ import {
   ARTEFACT_BYTES_MAX,
   type Artefact,
   chooseSource,
-  type FileHolder,
+  type FilePeer,
   type FileSource,
 } from '../../core/file-sources.ts'
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
@@ -24,7 +24,7 @@ import type { PartialFile } from './partial-file.ts'
 import type { FileStatus } from './serve-files.ts'
 
 const TICK_MS = 250
-/** The intervals for polling peers while the download has no source, and while it has one. */
+/** The interval for polling peers while searching for a download source, and (below) during a transfer. */
 const SEEK_MS = 500
 const POLL_MS = 2_000
 const DISK_RETRY_MS = 5_000
@@ -77,8 +77,9 @@ export class Download {
     this.#signal = signal
     this.#ports = ports
     this.#size = artefact.size
-    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.look())
-    // Ignore reports of a wrong file at the origin as long as some peer has a verified copy.
+    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.poll())
+    // Peers may report that the file's download URL serves content with the wrong checksum. Ignore those reports if
+    // some peer has a complete, verified copy, which this machine can download instead.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
   }
@@ -87,7 +88,7 @@ export class Download {
     return this.#problem
   }
 
-  get said(): FileStatus {
+  get status(): FileStatus {
     const now = clock()
     const source = this.#transfer?.source ?? null
     return {
@@ -124,7 +125,7 @@ export class Download {
   }
 
   /** Aborts the current transfer if a better source exists or the transfer is no longer needed. */
-  look(): void {
+  poll(): void {
     const { sha256 } = this.artefact
     if (this.#transfer !== null) {
       const choice = this.#choose()
@@ -138,7 +139,7 @@ export class Download {
   #tick(): void {
     this.#checkThroughput()
     const source = this.#transfer?.source ?? null
-    this.#peers.look(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
+    this.#peers.poll(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
     const { bytes } = this.progress
     if (bytes !== this.#reportedBytes) {
       this.#reportedBytes = bytes
@@ -147,7 +148,7 @@ export class Download {
     const isLost = this.artefact.url === null && clock() - this.#progressAt > NO_SOURCE_MS
     if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes))
       this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
-    this.look()
+    this.poll()
   }
 
   /** Makes one download attempt. Returns true if the artefact is now in the store. */
@@ -182,7 +183,7 @@ export class Download {
     return false
   }
 
-  #others(): FileHolder[] {
+  #others(): FilePeer[] {
     const { size } = this.artefact
     return this.#peers.holders().filter(({ bytes }) => size === null || bytes <= size)
   }
@@ -193,7 +194,8 @@ export class Download {
     const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
     return chooseSource({
       sha256,
-      // Before the peer network is up there are no peers to coordinate with, so any node ID works.
+      // The node ID is used only to coordinate the download with peers, so an empty ID will do until the peer network
+      // has started.
       self: this.#ports.network()?.id ?? nodeId(''),
       now: clock(),
       bytes: this.#part?.bytes ?? 0,
@@ -240,14 +242,15 @@ export class Download {
     const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
     if (gives) return pieces
-    // The peer declined because it is serving another machine. Wait briefly, as that machine will soon be a source too.
+    // The peer declined, because it is busy sending the file to other machines. Wait briefly before choosing a source
+    // again. By then, those machines may have data to share too.
     await sleep(TICK_MS, undefined, { signal })
     return null
   }
 
   #fromOrigin(from: number, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const { name, url } = this.artefact
-    if (url === null) throw new RangeError('it has no origin')
+    if (url === null) throw new RangeError('the file has no download URL')
     this.#ports.count('content.origin.asked')
     this.#ports.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset: from })
     const onSize = (size: number | null): void => {
@@ -267,11 +270,12 @@ export class Download {
     for await (const piece of pieces) {
       signal.throwIfAborted()
       if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX))
-        throw new ProtocolViolation('it sends more than the file has')
+        throw new ProtocolViolation('the source sent more data than the file’s size')
       try {
         if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
-          // Check free space against the configured size or the size from the origin URL, because a peer could lie.
+          // Determine the file's final size for the free disk space check. Trust only the configured size or the size
+          // that the origin HTTP server reported, because a peer could report a false size.
           const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
           await this.#needSpace(Math.max(0, end - part.bytes))
         }
@@ -298,7 +302,8 @@ export class Download {
   #countReceived(from: keyof Progress['from'], bytes: number): void {
     this.#from[from] += bytes
     this.#progressAt = clock()
-    // Progress clears the reported problem, except for a checksum mismatch, which may still recur.
+    // Data is arriving again, so clear the download's last error. A checksum error stays, because the new data cannot
+    // be verified until the file is complete.
     if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
   }
 
@@ -309,7 +314,8 @@ export class Download {
     const { source, trial } = transfer
     if (clock() - trial.since < MEASURE_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
-    // Count network bytes too: on a slow link, a batch of blocks may not reach the file within one interval.
+    // Measure progress as the bytes written to disk or the bytes received, whichever is more. A delta transfer writes
+    // only complete batches of blocks, so on a slow link the written bytes alone would make it look stalled.
     const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
     if (got < Math.min(STALLED_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
@@ -368,8 +374,8 @@ export class Download {
   }
 
   /**
-   * Blames the sources of a file with a wrong checksum: backs off from the origin URL, or bans the peers. No source is
-   * blamed for data that an earlier download left on disk.
+   * Handles a downloaded file with the wrong checksum. Bans the peers that sent the data, or delays the next request to
+   * the origin URL if all data came from there. Data resumed from an earlier download has no known sender to ban.
    */
   async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
@@ -378,8 +384,8 @@ export class Download {
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
-    // Any of these peers may have sent the bad data. Ban each for a random time, so that the next attempt uses only
-    // some.
+    // If several peers sent parts of the corrupt file, the faulty peer is unknown. Ban each for a random fraction of
+    // the full ban time. The peers then return one by one, so a retry can succeed without the faulty peer.
     const share = (): number => (peers.length === 1 ? 1 : Math.random())
     for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
   }
@@ -403,7 +409,8 @@ export class Download {
   async #onDiskError(error: unknown): Promise<false> {
     this.#signal.throwIfAborted()
     const failure = diskError(error, `cannot store ${this.artefact.name}`)
-    // After an I/O error, written data may be lost. Close the file so that the next attempt hashes it again.
+    // After a disk error other than a full disk, the partial file may not contain what was written to it. Close it, so
+    // that the next attempt reopens it and recomputes its checksum from the data on disk.
     if (failure.code !== 'MUSTER_E_CONTENT_SPACE') {
       await this.#part?.close().catch(() => undefined)
       this.#part = null

@@ -50,7 +50,7 @@ export const sizeMismatch = (
     ? tooLarge(`${artefact.name} from ${source}`, found)
     : new ContentError(
         'MUSTER_E_CONTENT_CHECKSUM',
-        `${artefact.name} from ${source} has ${found} bytes or more, but ${artefact.size} are expected`,
+        `${artefact.name} from ${source} has ${found} bytes or more, but its expected size is ${artefact.size} bytes`,
         'correct the size or the URL in the configuration, or replace the file at the source',
       )
 
@@ -61,16 +61,19 @@ export const tooLarge = (what: string, bytes: number): ContentError =>
     'make the file smaller: leave out what can be downloaded later, such as container images',
   )
 
-/** @param hasOlder whether a connected peer runs an older release that cannot send the file */
+/**
+ * Builds the error for a file that has no download URL and that no connected machine has.
+ * @param hasOlder whether a connected peer runs an older release that cannot send the file
+ */
 export const nobodyHas = (
   artefact: { readonly name: string; readonly sha256: string },
   hasOlder = false,
 ): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_NOBODY',
-    `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and it has no download URL`,
+    `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and the file has no download URL`,
     hasOlder
-      ? 'machines with an older muster may have the file, but cannot send it to this machine: update muster there, or load the file here with `muster bundle load`'
+      ? 'machines with an older muster cannot share files with this machine: update muster there, or load the file here with `muster bundle load`'
       : 'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
   )
 

@@ -17,7 +17,7 @@ export async function fetchBytes(
   try {
     const { pieces } = await openOrigin(url, 0, options, signal)
     const bytes = await readLimited(pieces, bytesMax)
-    if (bytes === null) throw new Error('it is too long')
+    if (bytes === null) throw new Error('the response is too long')
     return bytes
   } catch (error) {
     throw new Error(`${redactedUrl(url)}: ${errorText(error)}`, { cause: error })

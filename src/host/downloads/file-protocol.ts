@@ -27,7 +27,7 @@ export const questionSchema = z.object({
   file: z.string().min(1).max(128),
   /** The byte offset at which to start sending. Null requests only the status of the file. */
   from: bytes.nullable(),
-  /** The sender declines if it already sends this file to more than this number of other peers. */
+  /** A load limit: the requested machine declines if it already sends this file to more than this many other peers. */
   others: z.number().int().min(0).max(64),
   /** Requests a delta transfer: only the blocks that are missing from the requester's older images. */
   inBlocks: z.boolean().optional(),
@@ -45,9 +45,9 @@ export const answerSchema = z.object({
   follows: z.boolean(),
   /** Whether a recent download from the origin URL failed or returned the wrong file. */
   failed: z.boolean(),
-  /** The SHA-256 of a wrong file that the responding machine itself downloaded from the origin URL. */
+  /** The actual SHA-256 of the responding machine's download from the origin URL, if it failed verification. */
   wrong: sum.nullable(),
-  /** The number of peers that are receiving this file and started before the requester. */
+  /** How many peers are downloading this file from the responding machine, and began before the requesting machine. */
   followers: z.number().int().min(0),
   /** Whether the file data follows this response. */
   gives: z.boolean(),

@@ -14,7 +14,7 @@ const WINDOW_MIN = 64 * 1024
 const WINDOW_MAX = 1024 * 1024
 /** The target queueing delay that a transfer may cause for other traffic on the link, such as heartbeats. */
 const QUEUE_MS = 500
-/** The round-trip time of a satellite link. Any time above this is treated as queueing caused by other traffic. */
+/** The cap on the measured round-trip time. Even satellite links stay below it, so any excess is queueing delay. */
 const ROUND_TRIP_MAX_MS = 700
 export interface FileResponse extends FileInfo {
   /** The file data from the requested offset. The generator throws if the transfer is interrupted. */
@@ -84,12 +84,14 @@ export class FlowWindow {
   #allowed = WINDOW_BEGIN
   #got = 0
   /**
-   * The flow control credit that was granted but whose first byte has not arrived. The wait measures the throughput.
+   * The throughput measurement in progress. It begins when the sender is granted more flow control credit, and ends
+   * when data beyond the previous limit (`byte`) arrives.
    */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {
-    // The window must also cover the round trip that a window update needs to take effect.
+    // The flow control window holds this many milliseconds of data. That includes a round trip, because the sender
+    // would otherwise sit idle while it waits for the next window update.
     this.#aheadMs = QUEUE_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
   }
 

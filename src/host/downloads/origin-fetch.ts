@@ -4,10 +4,13 @@ import { ARTEFACT_BYTES_MAX, type Artefact } from '../../core/file-sources.ts'
 import { sizeMismatch } from './errors.ts'
 import { OriginError, type OriginOptions, openOrigin, originContentError } from './origin.ts'
 
-/** The number of consecutive failures after which this machine stops, so that another machine can try. */
+/** After this many consecutive failures, this machine stops downloading so that another machine can try the URL. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
-/** The longest Retry-After delay that a download waits for, because after that its peers would consider it stalled. */
+/**
+ * The longest HTTP Retry-After delay that a running download waits for. A longer delay fails the attempt, because peers
+ * that receive the file through this machine would treat the pause as a stall.
+ */
 const RETRY_AFTER_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(

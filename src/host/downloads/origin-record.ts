@@ -1,6 +1,6 @@
 /**
- * Tracks the failures of an origin URL and computes the retry backoff. A peer's report that the URL serves a wrong file
- * also counts as a failure. Each peer counts only once, so that this machine eventually tries the URL itself.
+ * Tracks failed downloads from a file's origin URL and computes the retry backoff. A checksum mismatch that a peer
+ * reports also counts as a failure, but only once per peer, so that peers cannot postpone the retry forever.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Millis, millis, type NodeId } from '../../core/base/ids.ts'
@@ -13,7 +13,10 @@ const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
 const RETRY_AFTER_MAX_MS = 60 * 60_000
-/** How long to wait for a peer that forwarded a wrong file to report that the file came from the origin. */
+/**
+ * After receiving a corrupt file from peers, how long to wait for a report that the file was already corrupt at its
+ * origin URL. Without such a report, the peers that sent the file are banned.
+ */
 const REPORT_WAIT_MS = 5_000
 const POLL_MS = 100
 
@@ -29,7 +32,10 @@ export class OriginRecord {
   #failures = 0
   #until: Millis = millis(0)
   #wrong: string | null = null
-  /** The peers whose report of a wrong file has been counted since this machine last tried the origin URL. */
+  /**
+   * The peers that reported a corrupt download from the origin URL since this machine's own last failure. A report
+   * delays this machine's next attempt, and this set ensures that each peer causes only one such delay.
+   */
   readonly #counted = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
@@ -54,7 +60,8 @@ export class OriginRecord {
     this.#wrong = wrong
     this.#counted.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
-    // After a wrong file, back off twice as long, so that a different machine checks the origin next.
+    // If the origin URL served a corrupt file, wait twice as long as the peers do before retrying. Another machine,
+    // which may get an intact copy, then makes the next attempt.
     this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
   }
 
@@ -73,8 +80,8 @@ export class OriginRecord {
   }
 
   /**
-   * Returns whether a peer reports that the origin URL served the wrong checksum `found`. If so, the peers that
-   * forwarded the file are not to blame.
+   * Returns whether a peer reports that its download from the origin URL had the wrong checksum `found`. If so, the
+   * file is corrupt at the origin, and the peers that passed it on are not at fault.
    */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
     for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {

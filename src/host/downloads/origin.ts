@@ -110,12 +110,12 @@ export function redactedUrl(url: string): string {
   }
 }
 
-export const originContentError = (name: string, url: string, fault: Error): ContentError =>
+export const originContentError = (name: string, url: string, error: Error): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_ORIGIN',
-    `cannot get ${name} from ${redactedUrl(url)}: ${fault.message}`,
-    'check the URL, the network and the proxy, or, without internet access, transfer the file with `muster bundle`; muster keeps trying',
-    { cause: fault },
+    `cannot get ${name} from ${redactedUrl(url)}: ${error.message}`,
+    'check the URL, the network and the proxy; muster keeps trying. On a site without internet access, transfer the file with `muster bundle`',
+    { cause: error },
   )
 
 function parseUrl(text: string, base?: URL): URL {

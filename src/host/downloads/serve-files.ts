@@ -53,7 +53,7 @@ export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' 
 export interface FileServerOptions {
   readonly protocol: string
   readonly pace: ByteRateLimit
-  look(request: FileRequest, peer: NodeId): Promise<FileStatus>
+  fileStatus(request: FileRequest, peer: NodeId): Promise<FileStatus>
   mayHave(peer: NodeId): boolean
   onBreach(peer: NodeId, why: string): void
 }
@@ -68,7 +68,7 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
     const asked = new TypedStream(stream, REQUEST_CODEC)
     const request = await asked.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { file, from, others, inBlocks = false } = request
-    const { given, ...status } = await giving.look(request, peer)
+    const { given, ...status } = await giving.fileStatus(request, peer)
     const all = receivers.get(file) ?? new Set()
     const before = [...all].findIndex((receiver) => receiver.peer === peer)
     const followers = before === -1 ? all.size : before
@@ -135,8 +135,8 @@ async function sendFile(
   const until = async <T>(condition: () => T | false | null): Promise<T> => {
     for (;;) {
       if (failure !== null) throw failure
-      if (given.isGone) throw new Error('the file is gone')
-      if (!giving.mayHave(peer)) throw new Error('no longer a member')
+      if (given.isGone) throw new Error('the file is no longer available')
+      if (!giving.mayHave(peer)) throw new Error('the peer is no longer a member')
       const found = condition()
       if (found !== false && found !== null) return found
       await new Promise<void>((resolve) => {
@@ -162,7 +162,8 @@ async function sendFile(
     for (let at = from; ; ) {
       await until(() => at < given.bytes || given.isWhole)
       if (at >= given.bytes) break
-      // If a delta transfer resumes in the middle of a block, send a short piece to reach the next block boundary.
+      // Choose how many bytes to send next. A delta transfer compares whole blocks, so if it resumes in the middle of a
+      // block, first send only the rest of that block.
       const most = !inBlocks
         ? READ_BYTES
         : at % BLOCK_BYTES === 0
@@ -185,6 +186,7 @@ async function sendFile(
 
 async function readAt(file: FileHandle | null, at: number, length: number): Promise<Uint8Array> {
   const read = await file?.read(Buffer.allocUnsafe(length), 0, length, at)
-  if (read === undefined || read.bytesRead === 0) throw new Error('the file is shorter than it was')
+  if (read === undefined || read.bytesRead === 0)
+    throw new Error('the file was truncated during the transfer')
   return read.buffer.subarray(0, read.bytesRead)
 }

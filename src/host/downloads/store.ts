@@ -26,7 +26,7 @@ export const SPACE_RESERVE = 256 * 1024 ** 2
 const UNSYNCED_MAX = 64 * 1024 ** 2
 const READ_BYTES = 1024 ** 2
 const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
-/** Matches the journal files in which release b34da5e0 tracked the holes of its sparse partial downloads. */
+/** Matches the `.journal` files in which an old release (b34da5e0) listed the missing ranges of a download. */
 const JOURNAL = /^([0-9a-f]{64})\.journal$/
 
 export class ContentStore {
@@ -45,8 +45,8 @@ export class ContentStore {
   static async open(directory: string): Promise<ContentStore> {
     await makeDirectoryDurably(directory)
     const names = await readdir(directory)
-    // An old release left sparse partial downloads, each with a `.journal` file that lists its holes. Delete the
-    // journals last, because after a crash a download without its journal would seem to have no holes.
+    // An old release stored a partial download as a sparse `.part` file plus a `.journal` file that listed its holes.
+    // Delete both, the journal last. If a crash left only the `.part` file, its holes would pass for downloaded data.
     const journals = names.filter((name) => JOURNAL.test(name))
     const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
@@ -238,7 +238,8 @@ async function truncateAfterReboot(directory: string): Promise<void> {
   if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
   for (const name of await readdir(directory))
     if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
-  // A full disk must not block startup. If this write fails, the next start only truncates the downloads again.
+  // Record the boot ID, so that partial downloads are truncated only once per boot. Ignore a write error, because a
+  // full disk must not block startup and truncating again is harmless.
   await writeDurably(note, now).catch(() => undefined)
 }
 

@@ -56,7 +56,8 @@ export async function writeHostNames(
     try {
       return await tryWrite(path, interfaceName, names)
     } catch (error) {
-      // ENOENT means that another muster renamed our temporary file, as happens in containers that share /etc.
+      // Retry if another process changed or created the hosts file meanwhile. That includes ENOENT: a muster daemon in
+      // another container that shares /etc uses the same temporary file, and may have renamed it.
       const isChanged = error instanceof ChangedError || ['EEXIST', 'ENOENT'].includes(errorCode(error) ?? '')
       if (!isChanged || tries === TRIES_MAX) throw error
     }
@@ -69,7 +70,8 @@ async function tryWrite(path: string, interfaceName: string, names: readonly Mes
   const wanted = withNames(text ?? '', interfaceName, names)
   if (wanted === (text ?? '')) return false
   if (text === null) {
-    // The flag `wx` also makes the write fail on a dangling symbolic link.
+    // Create the missing hosts file. With `wx`, the write fails if another program has just created the file, or if the
+    // path is a dangling symbolic link.
     await writeFile(path, wanted, { flag: 'wx', mode: 0o644 })
     return true
   }

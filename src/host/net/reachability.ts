@@ -21,7 +21,8 @@ export async function isUdpRefused(address: string, port: number, bytes = 6): Pr
   try {
     await new Promise<void>((resolve) => socket.connect(port, address, () => resolve()))
     for (let n = 0; n < TRIES; n++) {
-      // The kernel may report the refusal only at the socket's next use.
+      // Send again on each attempt. A datagram may be lost, and the kernel may report the ICMP "port unreachable" for
+      // one datagram only when the next one is sent.
       socket.send(Buffer.alloc(bytes, 'muster'), () => undefined)
       if (await Promise.race([refused, sleep(ANSWER_MS, false)])) return true
     }

@@ -83,7 +83,7 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
   }
 }
 
-/** Stream options that keep a file open, because the child process inherits its descriptor. */
+/** Keeps the file open when its stream ends, because the child process inherits the file descriptor. */
 const KEEP_OPEN = { autoClose: false }
 
 /** Matches the messages with which update tools report a registry's rate limit. */
@@ -110,8 +110,8 @@ export function toolError(
   if (RATE_LIMITED.test(output))
     return new SlotError(
       'MUSTER_E_SLOT_SOURCE',
-      `the registry refuses ${program}, because of too many requests: ${output}`,
-      `each machine pulls the image separately: log in to the registry, or configure a local mirror, in the settings of ${program}; or run \`muster rollout resume\` later`,
+      `the registry is rate-limiting image pulls by ${program}: ${output}`,
+      `wait, then run \`muster rollout resume\`. To avoid the limit, configure ${program} with registry credentials or a local mirror`,
     )
   return new SlotError(
     'MUSTER_E_SLOT_ADAPTER',

@@ -39,7 +39,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
 }
 
 const POLL_MS = 5_000
-/** The maximum retry backoff, in poll intervals. Retries are expensive, because each may read a whole image. */
+/** The maximum delay before a failed upgrade action is retried, in poll intervals. A retry may read a whole image. */
 const BACKOFF_POLLS_MAX = 12
 /** Download progress is rounded to this many steps, to limit the status updates gossiped to other machines. */
 const STEPS = 20
@@ -132,13 +132,13 @@ export class SlotController {
     const { engine, health, isOpen, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
     const status = await engine.status()
-    await record.look(status)
-    const { turn } = record
+    await record.observe(status)
+    const { state } = record
     const { booted } = status
-    const isLeaving = turn.kind === 'leaving'
+    const isLeaving = state.kind === 'leaving'
     await this.#reserve.follow(status, isLeaving)
     const isHere = order !== null && order.target !== null && isImageOf(order.target, booted.digest)
-    const isTrial = turn.kind === 'trial' || isLeaving
+    const isTrial = state.kind === 'trial' || isLeaving
     this.#publish({
       engine: name,
       booted,
@@ -147,17 +147,17 @@ export class SlotController {
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
       isOpen: order !== null && isOpen(order.window),
-      drained: drainedFor(turn, status, declares),
-      armed: armedIn(turn, status, declares),
+      drained: drainedFor(state, status, declares),
+      armed: armedIn(state, status, declares),
       armedVersion: armedVersionIn(status),
-      trial: isTrial ? turn.attempt : null,
-      isOrdered: isTrial && turn.isOrdered,
+      trial: isTrial ? state.attempt : null,
+      isOrdered: isTrial && state.isOrdered,
       isLeaving,
       trialForMs: isTrial ? Math.round(upMs()) : 0,
-      failedCheck: health.failure() ?? ((isTrial && this.#options.carried?.fault()) || null),
+      failedCheck: health.failure() ?? ((isTrial && this.#options.carried?.check()) || null),
       fallback:
-        turn.kind === 'refused' || turn.kind === 'fallen'
-          ? { attempt: turn.attempt, reason: turn.reason }
+        state.kind === 'refused' || state.kind === 'fallen'
+          ? { attempt: state.attempt, reason: state.reason }
           : null,
       problem: this.#problem,
     })

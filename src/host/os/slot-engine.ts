@@ -1,8 +1,8 @@
 /**
  * Defines the interface to an A/B update mechanism. To stage an image is to write it to a slot, and to arm it is to
  * schedule its trial boot. Every method is idempotent and interruptible: the machine always boots a system that has
- * worked (rule 7). All decisions are made in src/core. An engine stores the state that must survive while muster is
- * down or cannot write: the image on trial, the fallback image, and the reason for a rollback.
+ * worked (rule 7 of docs/protocol.md). All decisions are made in src/core. An engine stores the state that must survive
+ * while muster is down or cannot write: the image on trial, the fallback image, and the reason for a rollback.
  */
 import * as z from 'zod'
 import { HintedError } from '../../core/base/hinted-error.ts'
@@ -105,7 +105,10 @@ export interface TrialBoot {
 export interface StagedRoot {
   /** The staged root file system: a directory, block device, file system image or unified kernel image (`.efi`). */
   readonly path: string
-  /** The update tool that the image must contain, so that muster can identify the image after the reboot. */
+  /**
+   * The name of the update tool, such as `bootc`, that the new image must contain. After the reboot, muster asks this
+   * tool which image is running.
+   */
   readonly tool: string | null
 }
 
@@ -118,9 +121,9 @@ export interface SlotEngine {
   begin(): Promise<void>
   status(): Promise<SlotStatus>
   /**
-   * Writes the target image to the inactive slot. This does not change the next boot, unless the engine declares
-   * `stageArms`. If the target has neither `path` nor `ref`, the image must be taken from another slot; engines that
-   * declare `stageArms` never receive such a target.
+   * Writes the target image to the inactive slot. On engines with the `stageArms` trait, this also selects the image
+   * for the next boot. Only other engines may receive a target without `path` and `ref`, which means that one of the
+   * slots already holds the image.
    */
   stage(target: StageTarget): Promise<void>
   /** Downloads the image in advance, without changing any slot. */
@@ -135,7 +138,7 @@ export interface SlotEngine {
    * work while the state directory's disk is full, because the bad image may have filled it.
    */
   rollback(attempt: number, reason: string): Promise<void>
-  /** Makes the running image boot next again, for tools whose staging (even if interrupted) changes the next boot. */
+  /** Cancels staging by selecting the running image for the next boot. Needed if staging changes the boot order. */
   unstage?: (() => Promise<void>) | undefined
   /** Reboots the machine. Defined only on systems where the service manager cannot do so. */
   reboot?: (() => Promise<void>) | undefined

@@ -1,6 +1,7 @@
 /**
- * Tracks which format level is supported by the muster release in each inactive OS slot. Because most slots cannot be
- * inspected, muster records its own level for each image that it runs on. Other images count as the lowest level.
+ * Tracks which data format level the muster release in each inactive OS slot supports. Most slots cannot be inspected,
+ * so muster records its level whenever it runs in an image. An image without a record is assumed to support only the
+ * lowest level.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -16,7 +17,10 @@ import type { SlotStatus } from './slot-engine.ts'
 const notesSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
 const NOTES_MAX = 32
 
-/** @param isNew whether this is the first time that muster runs on this machine */
+/**
+ * Returns a function that records the running image's format level and reports the levels of the other slots.
+ * @param isNew whether this is the first time that muster runs on this machine
+ */
 export function trackSlotLevels(directory: string, isNew: boolean) {
   const path = join(directory, 'levels.json')
   let notes: Map<string | null, number> | null = null
@@ -28,7 +32,9 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
     notes ??= new Map(notesSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))))
     if (notes.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
       notes.set(booted.digest, LEVEL)
-      // Ignore write errors, so that a full disk does not block the status. A lost entry only causes an extra warning.
+      // Save the images' format levels, but ignore write errors, so that the OS status is still reported on a full
+      // disk. An image without a saved level is assumed to support only the lowest level, which merely causes a
+      // warning.
       const text = JSON.stringify([...notes].slice(-NOTES_MAX))
       await makeDirectoryDurably(directory)
         .then(() => writeDurably(path, text))

@@ -1,9 +1,9 @@
-/** Checks continuously that the Ingress answers through this server. Each round opens two TCP connections. */
+/** Periodically checks that the Ingress controller is reachable through this server, using two TCP connections. */
 import type { Outcome } from '../../core/serving/verdict.ts'
 import type { EntryPoint } from './survey.ts'
 
 export interface EntryPointWatchOptions {
-  /** Returns null if there is nothing to probe. Throws if Kubernetes cannot be asked. */
+  /** Returns the Ingress address to probe, or null if there is none. Throws if the Kubernetes API is unavailable. */
   find(): Promise<EntryPoint | null>
   probe(entryPoint: EntryPoint): Promise<Outcome>
   onChange(failure: string | null): void
@@ -12,12 +12,15 @@ export interface EntryPointWatchOptions {
 const ROUND_MS = 5_000
 const CONFIRM_MS = 1_000
 const REFRESH_MS = 30_000
-/** The state changes after this many consecutive rounds disagree with it, so the shared address does not flap. */
+/** The consecutive probe results needed to mark the Ingress as up or down, so that the virtual IP does not flap. */
 const ROUNDS = 3
-/** The load balancer's pod needs time to start after a boot, and to pull its image on a new machine. */
+/**
+ * How many consecutive failed probes mark the Ingress as down while its load balancer pod is not ready yet. The number
+ * is higher than usual, to give the pod time to pull its image and start.
+ */
 const STARTING_ROUNDS = 12
 
-/** @returns a function that runs one round, and returns the time until the next one */
+/** Returns a function that probes the Ingress once, and returns the delay before the next probe in milliseconds. */
 export function watchEntryPoint({ find, probe, onChange }: EntryPointWatchOptions): () => Promise<number> {
   let entryPoint: EntryPoint | null = null
   let refreshAt = 0

@@ -1,11 +1,12 @@
-/** Summarises a pod for the serving checks. */
+/** Extracts a pod's owner, readiness and failure reason for the checks that run during a rollout. */
 import type { WorkloadPod } from '../../core/serving/verdict.ts'
 import { conditionOf, type Pod } from '../distribution/kubernetes/schemas.ts'
 
 export function asWorkloadPod(pod: Pod): WorkloadPod {
   const { metadata, spec, status } = pod
   const running = status.containerStatuses.find(({ state }) => state.running)
-  // Except after a StartError, a termination message is the app's own output, and is not shown.
+  // Find the first container that is waiting or has terminated, and its reason. Include the termination message only
+  // for a StartError, where the container runtime wrote it. In other cases it is arbitrary output of the app.
   const [stopped = status] = status.containerStatuses.flatMap(
     ({ state: { waiting, terminated: end } }) =>
       waiting ?? (end ? { reason: end.reason, message: end.reason === 'StartError' ? end.message : '' } : []),
@@ -16,7 +17,7 @@ export function asWorkloadPod(pod: Pod): WorkloadPod {
     conditionOf(status.conditions, 'PodScheduled')?.message,
   ].filter(Boolean)
   const readyAt = Date.parse(conditionOf(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')
-  // The owner of a static pod is its Node.
+  // Identify a static pod by its own name, because its owner reference points to the Node.
   const owner = metadata.ownerReferences.find(({ kind }) => kind !== 'Node') ?? metadata
   return {
     owner: `${metadata.namespace}/${owner.name}`,

@@ -1,4 +1,4 @@
-/** Network probes, from this machine and from inside the test pod. They send no request to any app. */
+/** Probes the network from this machine and from inside the test pod, without sending requests to any app. */
 import { once } from 'node:events'
 import { readdir, readFile } from 'node:fs/promises'
 import { connect } from 'node:net'
@@ -13,7 +13,7 @@ import { runProgram } from '../base/run-program.ts'
 import type { EntryPoint, Survey, Target } from './survey.ts'
 
 const TIMEOUT_MS = 2_000
-/** A Service picks a random pod for each connection, and some of its pods may be on another, broken machine. */
+/** The number of extra connection attempts, because a Service may route a connection to a pod on a broken machine. */
 const RETRIES = 6
 
 async function connectOnce({ host, port }: Target): Promise<void> {
@@ -35,22 +35,22 @@ export async function probeTcp(target: Target): Promise<Outcome> {
 }
 
 /**
- * A connection from the machine to its own port can bypass the `forward` chain. The load balancer's pod sends its
- * packets back through that chain, so it is probed too.
+ * Checks that the Ingress port on this machine accepts connections. A local connection can bypass the firewall's
+ * `forward` chain, so this function also connects to the load balancer pod, whose traffic passes through that chain.
  */
 export async function probeEntryPoint(
   { host, port, balancer }: EntryPoint,
   lan: string | null,
 ): Promise<Outcome> {
   if (balancer === null) return await probeTcp({ host, port })
-  if (balancer.host === null) return failed('the pod of the load balancer (svclb) is not ready')
+  if (balancer.host === null) return failed('the load balancer pod (svclb) is not ready')
   const outcomes = await Promise.all(
     [lan ?? host, balancer.host].map((each) => probeTcp({ host: each, port })),
   )
   return outcomes.find(({ state }) => state === 'failed') ?? PASSED
 }
 
-/** This machine's own IPv4 address in the subnet of `other`, or null. */
+/** Returns this machine's IPv4 address in the same subnet as `other`, or null if it has no such address. */
 export function addressInSubnetOf(other: string | undefined): string | null {
   if (other === undefined || !ipaddr.IPv4.isValid(other)) return null
   const found = Object.values(networkInterfaces())
@@ -60,7 +60,7 @@ export function addressInSubnetOf(other: string | undefined): string | null {
   return found?.address ?? null
 }
 
-/** Maps the ID of each running container to one of its processes. The name of a container's cgroup has its ID. */
+/** Maps each running container's ID to one of its PIDs. The container IDs are read from /proc/PID/cgroup. */
 export async function runningContainers(): Promise<Map<string, string>> {
   const containers = new Map<string, string>()
   for (const pid of (await readdir('/proc')).filter((name) => /^\d+$/.test(name))) {
@@ -71,8 +71,9 @@ export async function runningContainers(): Promise<Map<string, string>> {
 }
 
 /**
- * The sandbox image has no tools, so the host's Node runs this in the pod's network namespace. It prints an error code
- * or null for each probe. The reverse lookup works with any cluster domain, and is never sent to an upstream server.
+ * A script that probes the pod network, and prints an error code or null for each probe. The host's Node.js runs it in
+ * the test pod's network namespace, because the pause image has no tools. DNS is tested with a reverse lookup, which
+ * works with any cluster domain and is never forwarded to an upstream server.
  */
 const POD_SCRIPT = `
 const { service, dns, peers } = JSON.parse(process.argv[1])

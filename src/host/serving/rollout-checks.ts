@@ -1,4 +1,7 @@
-/** Runs the serving checks that the core orders, about once a second, and stores the baseline for the next boot. */
+/**
+ * Checks that this machine can run pods and serve traffic, before and after its rollout step. The results from before
+ * the step (the baseline) are saved to disk, so that they can be compared after a reboot.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { errorText } from '../../core/base/error-text.ts'
@@ -10,6 +13,7 @@ import {
   type Check,
   compare,
   failed,
+  failurePrefix,
   isWaived,
   mapChecks,
   type Outcome,
@@ -31,13 +35,13 @@ import type { EntryPoint, Survey } from './survey.ts'
 import type { TestPodRequest } from './test-pod.ts'
 
 export interface CheckedMachine {
-  /** Null if the machine does not run the containerd of k3s or k0s. */
+  /** Returns containerd's pause image, or null if the machine does not use the containerd built into k3s or k0s. */
   sandboxImage(): string | null
   /** Whether k3s or k0s has started and is ready. */
   isReady(): boolean
-  /** False for an agent whose servers all run a release without serving checks. */
+  /** Whether this machine can request a test pod. False on an agent if all servers run muster 0.3.0 or older. */
   canSurvey(): boolean
-  /** Returns null if the machine has no Node. Throws if Kubernetes cannot be asked. */
+  /** Reads the Node's pods and probe targets, or null without a Node. Throws if the Kubernetes API is unavailable. */
   survey(pod: TestPodRequest): Promise<Survey | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
   probeFromPod(pid: string, survey: Survey): Promise<PodNetwork>
@@ -50,15 +54,15 @@ export interface CheckedMachine {
   readonly log: WriteLog
 }
 
-/** The progress of one order. */
+/** The progress of one run of the checks, either before or after a rollout step. */
 interface Run {
   readonly order: ServingOrder
-  /** Each run has its own test pod, so a pod from before the change proves nothing. */
+  /** A random ID for this run's test pod, so that a pod started before the rollout step cannot pass the check. */
   readonly podId: string
   readonly startedAt: number
-  /** When the test pod first ran or failed. */
+  /** The monotonic time when the test pod first left the `starting` state, or null if it is still starting. */
   settledAt: number | null
-  /** A check that has passed stays passed, so checks that are unreliable need not all pass at once. */
+  /** The checks that have passed at least once in this run, so that flaky checks need not all pass at once. */
   readonly passed: Set<Check>
   pods: readonly WorkloadPod[]
   podFailure: string | null
@@ -71,15 +75,30 @@ interface Run {
 const ROUND_MS = 1_000
 const SLOW_ROUND_MS = 10_000
 const IDLE_MS = 3_600_000
-/** A check that fails before the change is repeated for this long, because a new pod's network may lag. */
+/** How long to retry failing checks before a rollout step, because a new pod's network takes time to come up. */
 const BASELINE_RETRY_MS = 15_000
 const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
+
+const newRun = (order: ServingOrder): Run => ({
+  order,
+  podId: randomBytes(6).toString('hex'),
+  startedAt: performance.now(),
+  settledAt: null,
+  passed: new Set(),
+  pods: [],
+  podFailure: null,
+  lastMeasured: null,
+  isPodRefused: false,
+  hasSaveFailed: false,
+  isDone: false,
+})
 
 export class RolloutChecks {
   readonly #machine: CheckedMachine
   #stored: Baseline | null
   #run: Run | null = null
-  /** True after a restart too, because a fallback or a power cut leaves the test pod behind. */
+  #requested: Run | null = null
+  /** Whether a test pod may need to be deleted. This includes a pod left behind by an OS rollback or a power cut. */
   #mayHavePod: boolean
 
   constructor(machine: CheckedMachine, stored: Baseline | null) {
@@ -89,19 +108,30 @@ export class RolloutChecks {
   }
 
   apply(order: ServingOrder | null): void {
-    this.#run = order && {
-      order,
-      podId: randomBytes(6).toString('hex'),
-      startedAt: performance.now(),
-      settledAt: null,
-      passed: new Set(),
-      pods: [],
-      podFailure: null,
-      lastMeasured: null,
-      isPodRefused: false,
-      hasSaveFailed: false,
-      isDone: false,
-    }
+    this.#run = order && newRun(order)
+  }
+
+  /**
+   * Runs one round of all checks outside a rollout. Rounds with the same `id` share one test pod.
+   * @returns why the machine has not passed, or null if it has
+   */
+  async checkNow(id: string): Promise<string | null> {
+    // Two runs would delete each other's test pod.
+    if (this.#run?.isDone === false) return 'a rollout is checking this machine'
+    const image = this.#machine.sandboxImage()
+    if (image === null) return null
+    if (this.#requested?.order.change !== id)
+      this.#requested = newRun({
+        change: id,
+        phase: 'after',
+        isTrial: false,
+        revision: 0,
+        baselineMs: 0,
+        deadlineMs: 0,
+      })
+    const outcomes = await this.#round(this.#requested, image, null)
+    const check = CHECKS.find((each) => ['failed', 'unknown'].includes(outcomes[each].state))
+    return check === undefined ? null : `${failurePrefix(check)}: ${outcomes[check].reason}`
   }
 
   get awaitsBaseline(): boolean {
@@ -112,7 +142,7 @@ export class RolloutChecks {
     return this.#run?.order.phase === 'after' && !this.#run.isDone
   }
 
-  /** Whether pods could not start or be reached before the current change, or Kubernetes did not answer. */
+  /** Whether the pod, Service or Ingress check failed, or had no result, before the current rollout step. */
   get wasBroken(): boolean {
     const outcomes = this.#run && this.#baselineOf(this.#run)?.outcomes
     const states = ['pod', 'service', 'ingress'].map((check) => outcomes?.[check]?.state)
@@ -123,7 +153,7 @@ export class RolloutChecks {
     return this.#stored?.change === order.change ? this.#stored : null
   }
 
-  /** @returns the time until the next round, in milliseconds */
+  /** Runs the pending checks once, and returns the delay before the next call in milliseconds. */
   async reconcile(): Promise<number> {
     const run = this.#run
     if (run?.isDone === false) {
@@ -154,7 +184,7 @@ export class RolloutChecks {
     report({ kind: 'serving.baseline', change })
   }
 
-  /** @returns whether the change may begin */
+  /** Saves the check results from before the rollout step, and returns whether the step may begin. */
   async #save(run: Run, baseline: Baseline): Promise<boolean> {
     const { saveBaseline, report, log } = this.#machine
     try {
@@ -163,7 +193,7 @@ export class RolloutChecks {
     } catch (error) {
       if (!run.hasSaveFailed) log('warn', 'serving.baseline-not-saved', { message: errorText(error) })
       run.hasSaveFailed = true
-      // A full disk must not block a rollback, or the command that frees it.
+      // Only an OS upgrade needs the saved results. A full disk must not block a rollback or a cleanup command.
       if (!run.order.isTrial || baseline.image === null) return true
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
@@ -178,7 +208,7 @@ export class RolloutChecks {
   async #verify(run: Run): Promise<void> {
     const { sandboxImage, isReady, uncordon, report, log } = this.#machine
     const baseline = this.#baselineOf(run)
-    // Only a distribution that has started has configured its containerd.
+    // Wait for k3s or k0s to start, because the pause image is read from the containerd configuration it generates.
     if (baseline === null && !isReady()) return
     const image = baseline?.image === null ? null : (sandboxImage() ?? baseline?.image ?? null)
     const isKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
@@ -189,10 +219,10 @@ export class RolloutChecks {
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
-    // An evicted pod with a local volume can only return to this machine, once everything else works.
+    // Uncordon the node if only the workload check fails, because a pod with a local volume cannot run elsewhere.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
-    // The evicted pod may also be the admission webhook without which the test pod is refused.
+    // Also uncordon if the API server rejects the test pod, because the pending pod may be an admission webhook.
     if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
@@ -202,7 +232,7 @@ export class RolloutChecks {
       outcomes = await this.#measure(run, image, workloads)
       run.lastMeasured = outcomes
     } catch (error) {
-      // One lost request at the deadline must not replace the cause with which the rollout halts.
+      // Keep the previous failure reason in the message, so that a transient API error does not hide the real cause.
       outcomes = mapChecks((check) => {
         const last = run.lastMeasured?.[check]
         const known = last?.state === 'failed' ? `${last.reason}; now ` : ''
@@ -210,7 +240,7 @@ export class RolloutChecks {
       })
     }
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
-    // Containers that were running before a restart of k3s may still stop.
+    // Check workloads again in every round, because containers that survived a k3s restart may still stop.
     if (run.order.phase === 'after') run.passed.delete('workloads')
     return mapChecks((check) =>
       run.passed.has(check)
@@ -222,7 +252,7 @@ export class RolloutChecks {
   async #measure(run: Run, image: string, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     const machine = this.#machine
     if (!machine.canSurvey()) return mapChecks(() => skipped('all servers run muster 0.3.0 or older'))
-    // The test pod is deleted early, because it may occupy the Node's last place.
+    // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: Check): boolean =>
       ['passed', 'unknown'].includes(outcomeBefore(this.#baselineOf(run), check).state)
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
@@ -259,7 +289,7 @@ export class RolloutChecks {
     const { state, container = '', reason } = survey.testPod
     run.isPodRefused = state === 'refused'
     if (state !== 'starting') run.settledAt ??= performance.now()
-    // A pod that has ended is replaced, and its error says more than its successor's state.
+    // Remember why the test pod failed, because its replacement will at first only report that it is starting.
     if (state === 'failing') run.podFailure = reason
     if (state !== 'running') {
       const pod =
@@ -279,11 +309,13 @@ export class RolloutChecks {
   }
 }
 
-/** The checks that do not have to pass if their result before the change is unknown. */
+/** Returns the checks that are allowed to fail if there is no result from before the rollout step to compare with. */
 function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[] {
-  // Kubernetes did not answer before. A repair may have to reach all machines before any check can pass.
+  // The Kubernetes API was already down before this step. Require the checks only for an OS trial boot, because a
+  // rollout that repairs the cluster may have to reach all machines before any check can pass.
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
-  // Releases up to 0.3.0 record no baseline. An app that was already broken delays their upgrade, but does not fail it.
+  // muster 0.3.0 and older save no results before an upgrade, so an unready app may have been broken already. Wait for
+  // such an app only until half of the timeout has passed.
   return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['workloads'] : []
 }
 

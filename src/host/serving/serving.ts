@@ -1,4 +1,4 @@
-/** Connects the serving checks (core/serving) to this machine, to Kubernetes and to the other members. */
+/** Sets up the serving checks (core/serving), which verify that this machine can run pods and serve traffic. */
 
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -46,7 +46,7 @@ export interface ServingOptions
 
 export interface Serving {
   apply(order: ServingOrder | null): void
-  /** A drain waits for this, because it evicts the pods that the baseline has to record. */
+  /** Waits until the node's ready pods have been recorded. Call this before a drain evicts those pods. */
   untilBaseline(signal: AbortSignal): Promise<void>
   wasBroken(): boolean
   readonly peerCalls: readonly PeerCallHandler[]
@@ -60,7 +60,7 @@ const PROBE_CALL = peerCall({
   timeoutMs: 10_000,
   isRoutine: true,
 })
-/** The first item is the survey. Each pod follows as its own item, because the size of an item is limited. */
+/** The RPC by which an agent gets its probe targets and pods. Each pod is sent separately, to limit message size. */
 const SURVEY_CALL = peerCall({
   about: 'serving-survey',
   request: z.object({ pod: testPodRequestSchema }),
@@ -69,7 +69,20 @@ const SURVEY_CALL = peerCall({
   timeoutMs: 10_000,
   isRoutine: true,
 })
-const WRONG_IMAGE = { state: 'refused', reason: 'the server does not know this sandbox image' } as const
+export const CHECK_NOW_CALL = peerCall({
+  about: 'serving-check',
+  request: z.object({ run: z.string().max(64) }),
+  item: z.object({ failure: z.string().max(4_096).nullable() }),
+  timeoutMs: 60_000,
+  isRoutine: true,
+  isForServers: true,
+})
+/** The test pod of requested checks is deleted when no further round has been requested for this long. */
+const CLEAN_UP_MS = 60_000
+const WRONG_IMAGE = {
+  state: 'refused',
+  reason: 'the server does not allow this sandbox image for the test pod',
+} as const
 
 export function startServing(options: ServingOptions): Serving {
   const path = join(options.stateDirectory, 'serving-baseline.json')
@@ -96,11 +109,17 @@ export function startServing(options: ServingOptions): Serving {
     isCoalesced: true,
     onError,
     reconcile: watchEntryPoint({
-      // Failures during a trial boot would otherwise still be reported after the machine has passed.
+      // Pause Ingress monitoring while a rollout step is verified, so that startup failures are not reported later.
       find: async () => (checks.isVerifying ? null : await watchedEntryPoint(options)),
       probe,
       onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
     }),
+  })
+  let cleanUp: NodeJS.Timeout | undefined
+  const checkNow = handleCall(CHECK_NOW_CALL, async ({ run }) => {
+    clearTimeout(cleanUp)
+    cleanUp = setTimeout(() => checking.wake(), CLEAN_UP_MS).unref()
+    return [{ failure: await checks.checkNow(run) }]
   })
   return {
     apply(order) {
@@ -111,13 +130,13 @@ export function startServing(options: ServingOptions): Serving {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,
-    peerCalls: peerCalls(options),
-    // A round that is waiting for Kubernetes must not delay the daemon's exit.
+    peerCalls: [...peerCalls(options), checkNow],
+    // Do not wait for the loops to stop, because a slow Kubernetes request would delay the daemon's exit.
     stop: () => void Promise.all([checking.stop(), watching.stop()]),
   }
 }
 
-/** Reads the configuration that k3s or k0s generates for its containerd. */
+/** Reads the name of the pause image from the containerd configuration that k3s or k0s generates. */
 function sandboxImage({ settings, dataDirectory }: ServingOptions): string | null {
   const paths =
     settings().distribution === 'k0s'
@@ -127,7 +146,7 @@ function sandboxImage({ settings, dataDirectory }: ServingOptions): string | nul
   return /^\s*sandbox(?:_image)?\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? null
 }
 
-/** Only k3s' load balancer is watched. A NodePort may be closed on purpose, and there is no baseline to tell. */
+/** Returns the k3s load balancer address to monitor. NodePorts are skipped, as they may be firewalled on purpose. */
 async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | null> {
   if (options.distribution()?.kind !== 'k3s' || sandboxImage(options) === null) return null
   const { role, name } = options.status().self
@@ -140,7 +159,7 @@ async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | 
   })
 }
 
-/** Leaves out servers of releases up to 0.3.0, which do not answer the calls of the serving checks. */
+/** Lists the other servers, except those on muster 0.3.0 or older, which lack the RPCs that this module uses. */
 function otherServers(options: ServingOptions): StatusNode[] {
   const { nodes, self } = options.status()
   return nodes.filter(
@@ -148,7 +167,7 @@ function otherServers(options: ServingOptions): StatusNode[] {
   )
 }
 
-/** An agent's credentials cannot create pods, so it asks a server. */
+/** Manages this Node's test pod and reads its probe targets. Agents cannot create pods, so they ask a server. */
 async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
   const { role, name } = options.status().self
   if (role === 'server') return await withOwnApi(options, (api) => surveyNode(api, name, pod))
@@ -160,7 +179,7 @@ async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Sur
     : { ...surveySchema.parse(head), pods: z.array(workloadPodSchema).parse(pods) }
 }
 
-/** Another server connects the way a client does, which also tests firewall rules for the LAN interface. */
+/** Asks the other servers to connect to this machine's LAN address, which tests the firewall as a client would. */
 async function probeFromLan(options: ServingOptions, port: number): Promise<Outcome> {
   const status = options.status()
   const host = addressInSubnetOf(options.settings().address)
@@ -173,7 +192,7 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
   if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
   return answers.includes(false)
     ? failed(`other servers cannot connect to ${host} port ${port}`)
-    : skipped('no other server in the LAN can probe it')
+    : skipped('no other server is on the same LAN')
 }
 
 function peerCalls(options: ServingOptions): PeerCallHandler[] {
@@ -186,7 +205,7 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
         memberOf(from)?.role === 'server' && own !== null && own === addressInSubnetOf(request.host)
       return isNeighbour ? [(await probeTcp(request)).state === 'passed'] : []
     }),
-    // A member gets a test pod only on its own Node.
+    // The Node name comes from the caller's identity, so a member can create a test pod only on its own Node.
     handleCall(SURVEY_CALL, async ({ pod }, _, from) => {
       const name = memberOf(from)?.name
       if (name === undefined) return []

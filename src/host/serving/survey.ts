@@ -1,4 +1,4 @@
-/** Reads from Kubernetes what one machine's serving checks need. This runs on a server, also on behalf of agents. */
+/** Reads a Node's pods and network probe targets from the Kubernetes API. Servers also do this on behalf of agents. */
 
 import { isIP } from 'node:net'
 import * as z from 'zod'
@@ -17,9 +17,12 @@ const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).ma
 export type Target = z.infer<typeof targetSchema>
 
 const entryPointSchema = targetSchema.extend({
-  /** Other machines probe this port. Their own kube-proxy would intercept a connection to the load balancer's port. */
+  /**
+   * The Ingress Service's NodePort, which other machines use to probe this machine. They cannot use the load balancer
+   * port, because their own kube-proxy would intercept that traffic.
+   */
   nodePort: targetSchema.shape.port,
-  /** The pod of k3s' load balancer on the machine, or null for a NodePort. `host` is null unless the pod is ready. */
+  /** The k3s load balancer pod on this machine, or null if there is none. `host` is null until the pod is ready. */
   balancer: z.object({ host: ipSchema.nullable() }).nullable(),
 })
 export type EntryPoint = z.infer<typeof entryPointSchema>
@@ -27,10 +30,10 @@ export type EntryPoint = z.infer<typeof entryPointSchema>
 export const surveySchema = z.object({
   skipAnnotation: z.string().max(256),
   testPod: testPodSchema,
-  /** The cluster IPs of the API and of DNS. */
+  /** The cluster IPs of the `kubernetes` and `kube-dns` Services. */
   service: ipSchema.nullable(),
   dns: ipSchema.nullable(),
-  /** Pods of kube-system on other machines. */
+  /** The addresses of kube-system pods on other machines, which are used to test cross-node connectivity. */
   peers: z.array(targetSchema).max(PEERS_MAX),
   entryPoint: entryPointSchema.nullable(),
   pods: z.array(workloadPodSchema),
@@ -53,7 +56,7 @@ const activePods: typeof listPods = async (api, options) =>
 
 const isDns = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
 
-/** Returns null if the machine has no Node. */
+/** Creates or deletes the Node's test pod, and returns its pods and probe targets. Null if the Node does not exist. */
 export async function surveyNode(
   api: Pick<KubernetesApi, 'request' | 'node'>,
   name: string,
@@ -61,7 +64,8 @@ export async function surveyNode(
 ): Promise<Survey | null> {
   const node = await api.node(name)
   if (node === null) return null
-  // Read in this order, a pod that is scheduled meanwhile is in at least one list. None returns to the owner's cordon.
+  // List the unscheduled pods first and this Node's pods second, so that a pod that is scheduled in between is not
+  // missed. Skip the unscheduled pods if someone other than muster cordoned the Node, because none can land on it.
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
   const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
   const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })
@@ -74,7 +78,7 @@ export async function surveyNode(
   ])
   const peers = system
     .filter(({ spec, status }) => spec.nodeName !== name && !spec.hostNetwork && isIP(status.podIP))
-    // Network policies usually let every pod reach DNS.
+    // Prefer DNS pods as probe targets, because network policies usually allow traffic to them.
     .sort((a, b) => Number(isDns(b)) - Number(isDns(a)))
     .flatMap(({ spec, status }) => {
       const port = spec.containers.flatMap(({ ports }) => ports).find(({ protocol }) => protocol === 'TCP')
@@ -97,7 +101,9 @@ const CONTROLLERS =
   'app.kubernetes.io/name in (traefik,ingress-nginx,nginx-ingress,haproxy-ingress,kubernetes-ingress)'
 const BALANCER = 'svccontroller.k3s.cattle.io/svc'
 
-/** Where an Ingress controller should answer on this Node. Null if none is ready, which is not the Node's failure. */
+/**
+ * Returns the address and ports of the Ingress on this Node, or null if no ready Ingress controller serves the Node.
+ */
 export async function findEntryPoint(api: Requests, node: KubernetesNode): Promise<EntryPoint | null> {
   const host = node.addresses.find(({ type }) => type === 'InternalIP')?.address
   const services = await listObjects(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })

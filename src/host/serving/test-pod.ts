@@ -1,4 +1,7 @@
-/** The test pod runs the sandbox image, which every machine has, and meets the restricted Pod Security Standard. */
+/**
+ * Manages the test pod that verifies a Node during a rollout. The pod runs the pause image, which every machine already
+ * has, and meets the restricted Pod Security Standard.
+ */
 import * as z from 'zod'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
@@ -13,14 +16,14 @@ const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolic
 const ACCOUNT = 'muster-check'
 const REASON_MAX = 260
 
-/** The test pod that the caller wants on its Node, or null for none. */
+/** The ID and image of the test pod to run on the caller's Node. Null deletes any existing test pod. */
 export const testPodRequestSchema = z
   .object({ id: z.string().regex(/^[0-9a-f]{12}$/), image: z.string().max(512) })
   .nullable()
 export type TestPodRequest = z.infer<typeof testPodRequestSchema>
 
 export const testPodSchema = z.object({
-  /** `refused`: the API server did not admit it. `full`: the Node has its maximum number of pods. */
+  /** `refused` means that the API server rejected the pod, and `full` that the Node has reached its pod limit. */
   state: z.enum(['starting', 'running', 'failing', 'refused', 'full']),
   container: z.string().max(128).optional(),
   reason: z.string().max(300),
@@ -29,7 +32,7 @@ export type TestPod = z.infer<typeof testPodSchema>
 
 const STARTING: TestPod = { state: 'starting', reason: 'the kubelet has not started it' }
 
-/** Creates the wanted test pod, and deletes all others of this Node. @param pods the Node's pods */
+/** Creates the requested test pod, and deletes any other test pods in `pods`, the list of the Node's pods. */
 export async function reconcileTestPod(
   api: Requests,
   node: string,
@@ -54,7 +57,7 @@ async function stateOf(api: Requests, pod: Pod): Promise<TestPod> {
   const { container, reason } = asWorkloadPod(pod)
   if (container !== null) return { state: 'running', container, reason: '' }
   if (pod.isFinished) return { state: pod.status.reason.startsWith('OutOf') ? 'full' : 'failing', reason }
-  // Only an event says why a sandbox cannot be created. The root cause is at the end of its message.
+  // Read the pod's events, because its status omits sandbox errors. The root cause is at the end of the message.
   const fieldSelector = `involvedObject.uid=${pod.metadata.uid},type=Warning`
   const events = await listObjects(api, `${NAMESPACE}/events`, eventSchema, { fieldSelector })
   const message = events.at(-1)?.message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
@@ -71,7 +74,8 @@ async function create(
   { id, image }: NonNullable<TestPodRequest>,
 ): Promise<void> {
   const [name, labels] = [`muster-check-${id}`, { [LABEL]: id }]
-  // A kubelet can get tokens for its pods' service accounts, and `default` may have been given permissions.
+  // Give the test pod a service account without permissions. A node can obtain the token of any pod that it runs, so
+  // using `default` would give the node whatever permissions that account has.
   await nullOnStatus(
     409,
     api.request('POST', `${NAMESPACE}/serviceaccounts`, { metadata: { name: ACCOUNT } }),
@@ -95,7 +99,8 @@ async function create(
     },
   })
   if (policies.length === 0) return
-  // A default-deny policy takes effect some time after a pod starts, which would make the results random.
+  // The namespace has NetworkPolicies, so add one that allows the test pod's egress. A default-deny policy takes effect
+  // shortly after a pod starts, and would otherwise make the pod's network probes fail intermittently.
   const { uid } = z.object({ metadata: z.object({ uid: z.string() }) }).parse(JSON.parse(created)).metadata
   await api.request('POST', POLICIES, {
     metadata: {

@@ -16,7 +16,7 @@ import {
   type LeaderRecord,
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
-import type { FounderLevels } from '../../core/consensus/level.ts'
+import type { BootstrapLevels } from '../../core/consensus/level.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
@@ -24,9 +24,9 @@ import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
+import type { SavedDowntime } from '../../core/membership/downtime.ts'
 import { resetMarkOf } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
-import type { KeptSilence } from '../../core/membership/silence.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
@@ -83,15 +83,16 @@ export interface CoreHost {
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
   /**
-   * Starts the command of a `muster run --all` rollout on this machine. Null means that this machine's step is over.
+   * Runs this machine's part of `muster run --all`, which executes a command on every machine as a rollout. A null
+   * `order` means that this machine's rollout step is over.
    */
   orderGuardedCommand(order: GuardedCommandOrder | null): void
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
   keepSigns(signs: HardwareIds): void
-  keepSilence(silence: KeptSilence): void
-  saveFounderLevels(levels: FounderLevels): Promise<void>
+  saveDowntime(downtime: SavedDowntime): void
+  saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
   shun(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
@@ -110,9 +111,7 @@ export interface CoreDriver {
   receive(from: NodeId, bytes: Uint8Array): void
   status(): StatusDocument
   history(): HistoryEntry[]
-  /**
-   * Returns the cluster settings as operators wrote them. During a rollout, `before` has the old k3s or k0s settings.
-   */
+  /** Returns the cluster settings. During a rollout, `before` holds the previous k3s or k0s settings. */
   settings(): {
     readonly index: number
     readonly settings: ClusterSettings
@@ -140,7 +139,9 @@ export interface CoreDriver {
   recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
-  /** Returns an identifier of the factory reset if an operator removed this node in order to reset it, or else null. */
+  /**
+   * Returns the ID of the factory reset that an operator requested when removing this node, or null if there is none.
+   */
   resetMark(): string | null
   era(): GenerationRoot | null
   stop(): Promise<void>
@@ -203,7 +204,7 @@ function noteWallClock(state: NodeState): void {
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-/** Builds the status document. Caught exceptions are added last, because building the document may itself throw one. */
+/** Builds the status document, and appends a problem for each internal error, including errors in this call. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })
@@ -216,7 +217,8 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
   const first = start(crypto, clock(), given)
   const { state } = first
-  // Apply a rotated token synchronously, because the daemon opens the network next and must not use the old token.
+  // If the saved state has a rotated network token, apply it now, ahead of the asynchronous event loop. The daemon
+  // starts libp2p right after this function returns, and would otherwise use the old token.
   for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
   const queue: Event[] = []
   const asked = new Map<string, (answer: CommandAnswer) => void>()
@@ -285,7 +287,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const done = (): void => {
         wake = null
         clearTimeout(timer)
-        // After the process was suspended, let Node read the replies waiting in its sockets before timeouts expire.
+        // Waking up late means that this process was stalled, so peers' replies may be waiting unread in its sockets.
+        // Let Node process I/O first. Otherwise the state machine would time out peers that did reply.
         if (clock() - at < LATE_MS) resolve()
         else setImmediate(resolve)
       }
@@ -300,8 +303,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     })
 
   const carryOut = async (effects: readonly Effect[]): Promise<void> => {
-    const founders = effects.findLast((effect) => effect.kind === 'founder-levels')
-    if (founders !== undefined) await save(() => machine.saveFounderLevels(founders.levels))
+    const founders = effects.findLast((effect) => effect.kind === 'bootstrap-levels')
+    if (founders !== undefined) await save(() => machine.saveBootstrapLevels(founders.levels))
     const newest = effects.findLast((effect) => effect.kind === 'persist')
     if (newest?.kind === 'persist') await save(() => machine.save(newest.durable))
     for (const effect of effects) if (running) perform(effect)
@@ -326,13 +329,13 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 
   const probe = async ({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> => {
     const results = await Promise.all(machines.map(({ address }) => machine.isKubeletUnreachable(address)))
-    handle({ kind: 'probed', at, silent: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
+    handle({ kind: 'probed', at, unanswered: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
   }
 
   const perform = (effect: Effect): void => {
     switch (effect.kind) {
       case 'persist':
-      case 'founder-levels':
+      case 'bootstrap-levels':
         return
       case 'send':
         machine.count('message.sent', { kind: effect.message.kind })
@@ -377,8 +380,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       case 'signs':
         machine.keepSigns(effect.signs)
         return
-      case 'silence':
-        machine.keepSilence(effect.silence)
+      case 'downtime':
+        machine.saveDowntime(effect.downtime)
         return
       case 'errand':
         machine.watchGuardedCommand(effect.process)
@@ -513,8 +516,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 }
 
 /**
- * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2). The
- * driver serves the status and refuses commands.
+ * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2 of
+ * docs/protocol.md). The driver serves the status and refuses commands.
  */
 export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), given)

@@ -21,7 +21,7 @@ export async function saveUntilDone(
     try {
       return await save()
     } catch (error) {
-      const hint = error instanceof HintedError ? error.hint : 'look at `dmesg` for errors of the disk'
+      const hint = error instanceof HintedError ? error.hint : 'check `dmesg` for disk errors'
       onError({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
       await sleep(SAVE_RETRY_MS)
     }
@@ -40,7 +40,10 @@ export const refusalWhileDiskFull = ({
   hint: `${hint}; or run the command on another server`,
 })
 
-/** Removes the queued event that `newer` supersedes, so that the queue stays bounded while the disk is full. */
+/**
+ * Removes the queued event that `newer` makes obsolete. The state machine processes no events while the disk is full,
+ * so its queue would otherwise grow without limit.
+ */
 export function dropSuperseded(queue: Event[], newer: Event): void {
   const subject = subjectOf(newer)
   const at = subject === null ? -1 : queue.findIndex((each) => subjectOf(each) === subject)

@@ -1,6 +1,6 @@
 /**
- * Detects a state directory that a reboot would erase. A node with such a directory must not bootstrap, vote or join
- * (rule 2).
+ * Detects a state directory that a reboot would erase. Such a node would forget its consensus votes, so it must not
+ * bootstrap, vote or join (rule 2 of docs/protocol.md).
  */
 import { existsSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'

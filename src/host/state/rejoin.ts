@@ -19,7 +19,8 @@ const IN_STATE = 'rejoin'
 
 const rejoinSchema = z.object({
   /**
-   * The hash of the token that was configured when this file was written. If that token changes, the file is ignored.
+   * The hash of the configured token that the saved token replaces. If an operator configures a different token, the
+   * hash no longer matches and the saved token is ignored.
    */
   insteadOf: z.string(),
   token: z.string(),
@@ -37,7 +38,7 @@ interface Machine {
   readonly isNew: boolean
 }
 
-/** Returns the token preserved across a factory reset, or null if the configured token applies. */
+/** Returns the network token that was saved before a factory reset, or null if the configured token should be used. */
 export async function rejoinToken(
   configured: Token,
   { root, stateDirectory, isNew }: Machine,

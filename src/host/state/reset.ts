@@ -1,4 +1,7 @@
-/** Implements `muster reset`: moves all state, including the datastore, to a subdirectory. Deletes nothing (rule 8). */
+/**
+ * Implements `muster reset`: moves all state, including the datastore, to a subdirectory. Deletes nothing (rule 8 of
+ * docs/protocol.md).
+ */
 import { mkdir, readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
@@ -32,7 +35,8 @@ export async function resetDirectory(
     const moved = await contentOf(directory)
     for (const name of moved) {
       await rename(join(directory, name), join(aside, name))
-      // Fsync after each move, so that the moves reach the disk in the same order.
+      // Fsync both directories after each rename. Otherwise, after a power cut, a later file could have been moved
+      // while the state file, which must go first, is still in place.
       await syncDirectory(aside)
       await syncDirectory(directory)
     }
@@ -47,8 +51,8 @@ export async function resetDirectory(
 const ASIDE = 'aside-'
 
 /**
- * A reset moves the state file first, then the identity, then the rest. If the reset is interrupted, the daemon finds
- * an identity or datastore without a state file, and refuses to take part in the cluster.
+ * The files that `muster reset` moves aside first. The state file leads so that an interrupted reset is safe: a daemon
+ * that finds an identity or a datastore without a state file refuses to take part in the cluster.
  */
 const ORDER = [STATE_FILE, IDENTITY_FILE]
 

@@ -1,7 +1,7 @@
 /**
- * Defines the format of the `state` file. Version 1 (commit 0536c11, see test/fixtures) holds plans of the first format
- * level. For later format levels, the file version equals the level. An older muster therefore recognises the file as
- * too new, and stops instead of treating it as damaged.
+ * Defines the format of the `state` file. The version in the file's header equals the cluster's format level, except
+ * that the first format level uses version 1 (commit 0536c11, see test/fixtures). An older muster thus recognises a
+ * file of a later level as too new, and stops instead of treating the file as damaged.
  */
 
 import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'

@@ -44,7 +44,7 @@ function causeOf(errno: string): readonly [StoreErrorCode, string] {
     case 'EDQUOT':
       return [
         'MUSTER_E_STATE_FULL',
-        'free some space on that file system; then muster continues by itself, and its service starts again',
+        'free some space on that file system; muster then recovers automatically',
       ]
     case 'EROFS':
       return [

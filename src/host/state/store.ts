@@ -1,8 +1,8 @@
 /**
- * Stores a node's consensus state, including its promises and votes (rule 2), in one file. A save counts only after
- * fsync, and core-driver.ts retries failed saves.
- * An unreadable state is never replaced by an older copy, because the node could then vote twice in the same term.
- * `state` is created before `identity`, so a directory that has only `identity` has lost its state.
+ * Stores a node's consensus state, including its promises and votes (rule 2 of docs/protocol.md), in one file. A save
+ * counts only after fsync, and core-driver.ts retries failed saves. An unreadable state is never replaced by an older
+ * copy, because the node could then vote twice in the same term. `state` is created before `identity`, so a directory
+ * that has only `identity` has lost its state.
  */
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -145,7 +145,7 @@ async function begin<T>(directory: string, path: string): Promise<LoadedState<T>
 
 const DAMAGED = 'damaged-'
 const LOST_HINT =
-  'without its state, a node must not vote again: `muster reset` makes it a new node; do not put an older copy back'
+  'run `muster reset` to start again as a new node. Do not restore an older copy of the state, because the node could then vote twice in one election'
 
 async function setAside<T>(path: string, what: string): Promise<LoadedState<T>> {
   const keptAs = `${path}.${DAMAGED}${new Date().toISOString().replaceAll(':', '-')}`

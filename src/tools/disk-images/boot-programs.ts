@@ -10,7 +10,7 @@ import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 import { DiskError } from './errors.ts'
 import { GRUB_MODULES, needTools } from './tools.ts'
 
-/** Boot details by Node.js architecture name. `uefi` is the GRUB platform, and `suffix` ends EFI file names. */
+/** Maps each Node.js architecture name to its GRUB platform (`uefi`) and the suffix of its EFI file names. */
 export const ARCHITECTURES = {
   x64: { uefi: 'x86_64-efi', suffix: 'x64', hasBios: true },
   arm64: { uefi: 'arm64-efi', suffix: 'aa64', hasBios: false },
@@ -28,16 +28,17 @@ export interface BootPrograms {
 
 export interface SignedPrograms {
   readonly shim: Buffer
-  /** MokManager, without which shim stops if a previous OS left a pending key enrolment request. */
+  /** The MokManager binary. shim needs it to boot if a previous OS left a pending key enrolment request. */
   readonly mokManager: Buffer | null
   readonly grub: Buffer
   readonly networkGrub: Buffer
 }
 
 export const NEEDS_SECURE_BOOT_OFF =
-  'this system lacks a signed shim, GRUB or kernel: switch Secure Boot off in each machine’s firmware. Systems of `muster image build` boot with it on'
+  'this OS image lacks a signed shim, GRUB or kernel: switch Secure Boot off in each machine’s firmware. Images created by `muster image build` support Secure Boot'
 
 /**
+ * Extracts the boot loaders (shim and GRUB) from an OS image.
  * @param system the path of a root file system image
  * @param work a directory for extracted files, which must exist for as long as the result is used
  * @throws DiskError if neither the image nor the build host has GRUB for the target architecture
@@ -58,7 +59,8 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   const modules = new Map<string, string>()
   for (const platform of platforms) {
     const folder = join(GRUB_MODULES, platform)
-    // Prefer the build host's modules, because they match the version of its grub-mkimage.
+    // Extract GRUB modules from the OS image only if the build host has none for this platform. The host's modules are
+    // preferred, because they have the same version as the host's grub-mkimage.
     if (existsSync(join(folder, 'normal.mod')) || (await findInode(system, `${folder}/normal.mod`)) === null)
       continue
     await debugfs(system, `rdump "${folder}" "${copies}"`)

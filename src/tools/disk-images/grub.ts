@@ -5,10 +5,16 @@ import { join } from 'node:path'
 import { ARCHITECTURES, type Architecture, BIOS, type BootPrograms } from './boot-programs.ts'
 import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
-/** The GRUB modules to embed. Debian's signed GRUB also has these modules, and cannot load additional modules. */
+/**
+ * The modules to embed when building an unsigned GRUB. List only modules that Debian's signed GRUB has too, because
+ * both run the same configuration and the signed GRUB cannot load further modules.
+ */
 const MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
-/** Enables the serial console for BIOS only. The UEFI console already includes it, so lines would appear twice. */
+/**
+ * Enables GRUB's serial console on BIOS machines. UEFI already writes to the serial port, so enabling the console there
+ * would print each line twice.
+ */
 const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
 export interface Grub {
@@ -60,8 +66,8 @@ async function writeUefiFiles(folder: string, programs: BootPrograms, grub: Grub
   await writeFile(join(boot, uefiFileOf(arch)), signed.shim)
   await writeFile(join(boot, `grub${suffix}.efi`), signed.grub)
   if (signed.mokManager !== null) await writeFile(join(boot, `mm${suffix}.efi`), signed.mokManager)
-  // A signed GRUB reads its configuration from a built-in vendor directory. If that directory is missing, GRUB searches
-  // all drives for the distribution's installer, and would boot it.
+  // Find the directory under /EFI whose name is compiled into the signed GRUB, such as `debian`, and put grub.cfg
+  // there. Otherwise GRUB would search all drives for the distribution's installer, and might boot that installer.
   const vendor = /\0\/EFI\/([\w-]+)\0/.exec(signed.grub.toString('latin1'))?.[1] ?? 'BOOT'
   await mkdir(join(folder, vendor), { recursive: true })
   await writeFile(join(folder, vendor, 'grub.cfg'), grub.early)
@@ -114,7 +120,10 @@ async function installForBios(disk: string, modules: string, core: string, secto
   await file.write(rest, 0, rest.length, sector * 512)
 }
 const KERNEL_SECTOR_AT = 0x5c
-/** The offset of a jump in boot.img. Removing it makes GRUB use the first disk if the BIOS reports a wrong drive. */
+/**
+ * The offset of a jump instruction in GRUB's boot.img. Overwriting the jump with NOPs enables GRUB's workaround for
+ * BIOSes that report the wrong boot drive: GRUB then uses the first hard disk.
+ */
 const DRIVE_CHECK_AT = 0x66
 const NO_OPERATIONS = 0x9090
 const BLOCK_LIST_AT = 0x1f4

@@ -29,7 +29,10 @@ export interface ImageFile {
   read(): AsyncIterable<Uint8Array>
 }
 
-/** A marker file on COS_OEM, which shows that the disk's OS supports `muster upgrade --with-config`. */
+/**
+ * The name of a marker file on a disk image's OEM partition. It exists if the OS supports
+ * `muster upgrade --with-config`.
+ */
 export const CARRIES_MARK = '.carries-config'
 export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)
@@ -37,7 +40,7 @@ export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
 const READ_BYTES = 1024 ** 2
 const SYSTEM_IN_STATE = '/cOS/active.img'
 const SUPPORTED_FORMATS_HINT =
-  'name the disk image of `muster image build` or `image make`, a file of `docker save`, or a file system with kernel and initrd in it'
+  'specify a disk image created by `muster image build` or `image make`, an archive created by `docker save`, or a file system image that contains a kernel and an initrd'
 
 const fileError = (message: string, hint: string): DiskError =>
   new DiskError('MUSTER_E_DISK_FILE', message, hint)
@@ -110,7 +113,8 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
       debugfs.kill()
     }
     // Check the size, because debugfs exits with 0 even if its output is incomplete.
-    if (bytes !== system.size) throw new Error(`its system ends after ${bytes} of ${system.size} bytes`)
+    if (bytes !== system.size)
+      throw new Error(`the OS image on the disk is truncated after ${bytes} of ${system.size} bytes`)
   }
 }
 

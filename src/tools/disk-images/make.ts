@@ -41,13 +41,19 @@ export interface MakeDiskOptions {
   readonly output: string
   /** Whether to replace an existing disk image at `output` once the new image is complete. */
   readonly replaces: boolean
-  /** The Node.js name of the target architecture. If null, it is detected, or is the host's for a container image. */
+  /**
+   * The target architecture, as Node.js names it. If null, it is detected from the OS image's kernel. For a container
+   * image, the default is the build host's architecture.
+   */
   readonly arch: string | null
   readonly cloudConfig: string
   /** Additional files to store with the cloud-config, by path relative to /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
   readonly wanted: SystemRequirements
-  /** Throws if a required file in the OS image has content that the machines would reject. */
+  /**
+   * Validates the files in the OS image that the cloud-config refers to, such as manifests. Throws if a file is
+   * invalid.
+   */
   checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
   /** The size of each OS slot, or null for 1.5 times the size of the OS image. */
   readonly slotBytes: number | null
@@ -65,7 +71,10 @@ export interface MadeDisk {
   readonly bytes: number
 }
 
-/** @param system docker://REGISTRY/NAME:TAG, or a path: archive, OCI layout, root or file system image */
+/**
+ * Builds a bootable disk image from an OS image.
+ * @param system docker://REGISTRY/NAME:TAG, or the path of an archive, OCI layout, root directory or file system image
+ */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
   const { output, signal, onStep } = options
   const refuseTaken = options.replaces ? refuseAllButDisk : refuseExisting
@@ -86,8 +95,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const programs = await bootProgramsOf(image.path, work)
     if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
-    // The disk holds the OS image three times: in both slots and for recovery. A user's own image
-    // file is copied once more.
+    // The build needs free space for three copies of the OS image. A `file:` source needs space for a fourth, because
+    // the user's file is copied into the work directory, whereas an image that muster generated is moved.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
@@ -127,7 +136,7 @@ function refuseWithoutRoot(): void {
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
     'only root can unpack an operating system image, because file ownership must be preserved',
-    'run the command with `sudo`, or with `fakeroot`, which needs no root',
+    'run the command with `sudo`. If you have no root access, use `fakeroot` to simulate it',
   )
 }
 
@@ -163,13 +172,14 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
-      'increase --slot, leaving space for larger future OS images; or omit --slot',
+      'omit --slot to use the default size, or increase --slot and leave space for larger future OS images',
     )
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
   const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
   const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
-  // Leave room for an upgrade: three OS images (previous, running, next) on the state partition, and two on recovery.
+  // Size the partitions for a future upgrade, during which the state partition holds three OS images (previous, running
+  // and new) and the recovery partition holds two (old and new).
   return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
@@ -191,7 +201,8 @@ async function fillPartitions(
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
-  // This script was added in the same release as --with-config, so its presence shows that the image supports it.
+  // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
+  // that was added in the same release as that option.
   if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null)
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
@@ -201,7 +212,10 @@ async function fillPartitions(
   }
 }
 
-/** Converts a SlotError to a DiskError, and removes the hint's mention of slots, which do not exist yet. */
+/**
+ * Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. Removes "the slots are unchanged"
+ * from the hint, because that phrase makes sense only during an upgrade.
+ */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })

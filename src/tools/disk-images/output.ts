@@ -17,7 +17,7 @@ export async function refuseAllButDisk(output: string): Promise<void> {
 
 export function refuseExisting(output: string): void {
   if (!existsSync(output)) return
-  const hint = 'move it away, or name another file with --output'
+  const hint = 'move the existing file, or choose another path with --output'
   throw new DiskError('MUSTER_E_DISK_FILE', `${output} already exists`, hint)
 }
 
@@ -32,7 +32,7 @@ export async function workBeside(output: string): Promise<string> {
 export const unwritten = (output: string, cause: unknown): DiskError =>
   new DiskError(
     'MUSTER_E_DISK_FILE',
-    `cannot write beside ${output}: ${errorText(cause)}`,
+    `cannot write to the directory that contains ${output}: ${errorText(cause)}`,
     OUTPUT_LOCATION_HINT,
     {
       cause,

@@ -11,18 +11,18 @@ import {
 import { DiskError } from './errors.ts'
 
 export interface SystemRequirements {
-  /** The binary that the image must contain, with its path if configured. Null if the machines download it. */
+  /** The k3s or k0s binary that the image must contain, and its configured path. Null if the machines download it. */
   readonly program: { readonly name: string; readonly path: string | null } | null
   readonly blocks: CloudConfig
   /** The cloud-config keys that are meant for other programs, such as `users`. */
   readonly others: readonly string[]
-  /** Messages about the machine settings that muster's Debian image would skip as invalid. */
+  /** Warnings about invalid machine settings in the cloud-config, which muster's Debian image would ignore. */
   readonly machineErrors: readonly string[]
   readonly files: readonly string[]
 }
 
 const EXAMPLE = 'config/debian/Dockerfile'
-/** Machines mount their persistent partition here, which hides the image's files. */
+/** The mount point of a machine's data partition. The mount hides any files that the OS image has there. */
 const PERSISTENT_MOUNT = '/usr/local/'
 const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 /** Per-machine keys that an image must not contain, because all machines would share them. */
@@ -41,7 +41,8 @@ export async function checkSystemRequirements(
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
-  // Skip the check for per-machine keys on Kairos, which regenerates them on each machine.
+  // Reject an image that contains keys that must be unique to each machine. Kairos images are exempt, because Kairos
+  // regenerates these keys on each machine.
   for (const [path, what] of isKairos ? [] : Object.entries(PER_MACHINE_KEYS)) {
     if (await has(path))
       throw unusableImage(
@@ -50,14 +51,17 @@ export async function checkSystemRequirements(
       )
   }
   if (!isKairos && !(await has('/etc/initramfs-tools/scripts/slots'))) {
-    const how = `build the image as ${EXAMPLE} does, or from a Kairos image`
-    throw unusableImage('its initrd does not mount slots, so it would not find its root file system', how)
+    const how = `use ${EXAMPLE} as a template, or build from a Kairos image`
+    throw unusableImage(
+      'its initrd lacks muster’s script for mounting A/B slots, and would not find the root file system',
+      how,
+    )
   }
   if (!(await has('/usr/bin/muster'))) {
     const how = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE} does`
     throw (await has(`${PERSISTENT_MOUNT}bin/muster`))
       ? unusableImage(
-          `it has muster in ${PERSISTENT_MOUNT}bin, where the machine’s own partition hides it`,
+          `muster is installed in ${PERSISTENT_MOUNT}bin, which the machine’s data partition hides once it is mounted`,
           how,
         )
       : unusableImage('it does not contain muster', how)
@@ -69,23 +73,24 @@ export async function checkSystemRequirements(
   const isStarted = await Promise.all(starts.map((path) => hasName(image, path)))
   if (!isKairos && !isStarted.includes(true))
     throw unusableImage(
-      'nothing in it starts muster',
-      'add `RUN systemctl enable muster` to the Dockerfile that builds it',
+      'the muster service is not enabled',
+      'add `RUN systemctl enable muster` to the image’s Dockerfile',
     )
   if (isKairos) await refuseOtherProvider(image, blocks)
   const warnings = program === null ? [] : await requireProgram(image, program, arch)
   for (const path of files) {
     if ((await has(path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
-    const why = `the configuration names ${path}, and machines would not find that file`
+    const why = `the configuration refers to ${path}, but that file would be missing on the machines`
     throw unusableImage(
       why,
-      `put the file into the image, but not into ${PERSISTENT_MOUNT}, where the machine’s own partition hides it`,
+      `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory`,
     )
   }
-  // Only warn, because a shared initiator name affects only iSCSI users.
+  // An iSCSI initiator name in the image would be the same on all machines. This is only a warning, because it is
+  // harmless unless the machines use iSCSI.
   if (!isKairos && (await namesInitiator(image)))
     warnings.push(
-      `all machines would have the iSCSI name in ${INITIATOR}: remove that file when you build the image`,
+      `all machines would share the iSCSI initiator name in ${INITIATOR}: remove that file when you build the image`,
     )
   if (others.length === 0 || isKairos) return warnings
   if (await has('/usr/lib/muster/cloud-config')) {
@@ -97,14 +102,17 @@ export async function checkSystemRequirements(
     ]
   }
   const how = (await has('/usr/bin/cloud-init'))
-    ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
+    ? 'the image’s cloud-init does not read /oem, so put these settings into /var/lib/cloud/seed/nocloud in the image'
     : 'build accounts and settings into the image'
   return [...warnings, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
 }
 
 const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
 
-/** Whether the image has a fixed iSCSI initiator name. Debian's package may write only `GenerateName=yes`. */
+/**
+ * Whether the image has a fixed iSCSI initiator name. The existence of the name file is not enough, because on Debian
+ * the file may contain only `GenerateName=yes`.
+ */
 async function namesInitiator(image: string): Promise<boolean> {
   const found = await findInode(image, INITIATOR)
   return found !== null && /^InitiatorName=/m.test(Buffer.from(await headOf(image, found.path)).toString())
@@ -136,18 +144,20 @@ async function requireProgram(
     const arch = programArchitecture(await headOf(image, found.path))
     if (arch === null || arch === wanted) return []
     throw unusableImage(
-      `${found.path} is built for ${arch}, but its machines are ${wanted}`,
-      `put the ${name} for ${wanted} into the image`,
+      `${found.path} is built for ${arch}, but the image is for ${wanted}`,
+      `put the ${name} binary for ${wanted} into the image`,
     )
   }
   const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
   if (name === 'k3s' && path === null)
-    return [`this system has no k3s (${where}), so its machines need the internet or a bundle to get it`]
+    return [
+      `this OS image has no k3s (${where}), so the machines need internet access or an offline bundle to get k3s`,
+    ]
   throw unusableImage(
     path?.startsWith(PERSISTENT_MOUNT) === true
-      ? `the configuration expects ${name} at ${path}, where the machine’s own partition hides what the image has`
-      : `it has no ${name} (${where}), and the configuration names no download`,
-    `put ${name} into /usr/bin of the image, and remove distribution.bin from the configuration; or set version and download there`,
+      ? `the configuration expects ${name} at ${path}, but the machine’s data partition is mounted over that directory`
+      : `it has no ${name} (${where}), and the configuration specifies no download`,
+    `put ${name} into /usr/bin in the image, and remove distribution.bin from the configuration. Alternatively, set distribution.version and distribution.download`,
   )
 }
 

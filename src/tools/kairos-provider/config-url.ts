@@ -25,6 +25,7 @@ interface Fetched {
 }
 
 /**
+ * Returns the cloud-config including the settings from `config_url`.
  * @param merged the configuration that Kairos merged from files and the URL during this boot
  * @param last the cached result of the previous download
  */

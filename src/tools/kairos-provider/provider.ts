@@ -12,7 +12,8 @@
  *     agent.install.challenge   returns the token from the configuration
  *     agent.install             fails, because only EdgeVPN supports pairing by QR code
  *     init.provider.install     nothing to do: the image has muster already
- *     init.provider.info        not answered: the last answer wins, and should name the image's k3s
+ *     init.provider.info        not answered: Kairos keeps only the last plugin's answer, so an answer could
+ *                               hide the k3s version that another plugin reports
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
@@ -32,7 +33,9 @@ export interface ProviderMachine {
   readonly root: string
   readonly muster: string
   readonly version: string
-  /** How long to retry `config_url` when it is the only possible source of a token. */
+  /**
+   * How long to keep trying to download the cloud-config from `config_url`, if no network token is available locally.
+   */
   readonly patienceMs?: number
   run(program: string, args: readonly string[]): Promise<number>
 }
@@ -61,7 +64,8 @@ const DISABLED_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
 
 const UNIT = 'muster.service'
 /**
- * systemd's unit directories in order of precedence. /etc survives upgrades, so its units may be from an earlier image.
+ * The directories to search for muster.service, in systemd's order of precedence. A unit in /etc may be left over from
+ * an earlier OS image, because /etc survives upgrades.
  */
 const UNITS = [
   'etc/systemd/system',
@@ -69,7 +73,10 @@ const UNITS = [
   'usr/lib/systemd/system',
   'lib/systemd/system',
 ]
-/** The generated unit is written to /run at each boot, so that it never survives an upgrade. */
+/**
+ * Where muster.service is generated if the OS image has none. /run is cleared at reboot, so an outdated unit cannot
+ * survive an OS upgrade.
+ */
 const RUN_UNIT = `run/systemd/system/${UNIT}`
 const RUN_DROP_IN = `run/systemd/system/${UNIT}.d/program.conf`
 /** The directories in which a service finds a program that has no absolute path. */
@@ -140,7 +147,8 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
   const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
   const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
   if (unit === undefined) await installFile(machine, RUN_UNIT, unitText(muster), 0o644)
-  // The program may be missing, because the persistent partition hides the image's /usr/local.
+  // Override ExecStart if the unit's binary does not exist. This happens if the image installs muster in /usr/local,
+  // because Kairos mounts the persistent partition over that directory.
   else if (program !== null && !isFound(root, program)) {
     await installFile(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
   }
@@ -157,7 +165,7 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   const shipped = await textIn(join(root, dirname(dirname(muster)), 'share/muster/muster.initd'))
   if (found === null && shipped === null) {
     throw new Error(
-      `there is no /${service}: the image must contain it (share/muster/muster.initd of the tarball)`,
+      `there is no /${service}: add the file to the image (copy share/muster/muster.initd from muster’s tarball)`,
     )
   }
   // Update muster's OpenRC script, because /etc/init.d survives upgrades and may have the script of an earlier image.
@@ -208,7 +216,7 @@ function install(data: unknown, { version }: ProviderMachine): PluginResponse {
 }
 
 const withoutToken = (distribution: string): string =>
-  `muster does not start Kubernetes without a token, and \`${distribution}:\` is enabled: for a single machine, write \`muster: {token: …}\` with the token of \`muster token new --expect 1 --network NAME\``
+  `muster does not start Kubernetes without a token, although \`${distribution}:\` is enabled. For a single machine, write \`muster: {token: …}\` with a token from \`muster token new --expect 1 --network NAME\``
 
 function tokenIn(data: unknown): string | null {
   const { muster, p2p } = blocksOf(data)

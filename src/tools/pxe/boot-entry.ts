@@ -23,7 +23,10 @@ const GPT = 2
 const GUID = 2
 const END = Buffer.from([0x7f, 0xff, 4, 0])
 
-/** @param file the path of the boot loader, with backslashes as separators */
+/**
+ * Encodes a UEFI boot entry that starts a boot loader from the given partition.
+ * @param file the path of the boot loader, with backslashes as separators
+ */
 export function bootEntry(name: string, { number, id, start, size }: Partition, file: string): Buffer {
   const where = [uint32(number), uint64(start), uint64(size), id, Buffer.from([GPT, GUID])]
   const path = Buffer.concat([node(HARD_DRIVE, ...where), node(FILE_PATH, text(file)), END])

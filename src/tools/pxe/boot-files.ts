@@ -31,7 +31,7 @@ export interface Offer {
 }
 
 interface Network {
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly isDhcp: boolean
   /** Whether the user requested the unsigned GRUB. */
   readonly isUnsigned: boolean
@@ -49,7 +49,7 @@ export async function writeBootPrograms(
   await mkdir(at('grub'), { recursive: true })
   await copyFile(kernel, at('vmlinuz'))
   await copyFile(initrd, at('initrd'))
-  const early = `set root=(tftp,${network.card.address})\nconfigfile /grub.cfg\n`
+  const early = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
   const grubWith = (driver: string) => ({ early, modules: `tftp ${driver} ${installerModules(arch)}` })
   if (hasBios) await makeGrub(at(BOOT_FILES.bios), `${BIOS}-pxe`, programs, grubWith('pxe'))
   await makeGrub(at(BOOT_FILES.unsigned), uefi, programs, grubWith('efinet'))
@@ -68,22 +68,22 @@ export async function writeBootPrograms(
 }
 
 /**
- * A string found only in GRUB builds that take the TFTP server from a proxyDHCP offer, such as Debian 13's. Other
- * builds, such as Debian 12's, ask the DHCP server for their files and hang, and a signed GRUB cannot embed the right
- * address.
+ * A string in the GRUB binary that shows proxyDHCP support, which Debian 13's GRUB has and Debian 12's lacks. Without
+ * that support, GRUB requests its files from the LAN's DHCP server instead of this host, and hangs. Only an unsigned
+ * GRUB can work around this, by having this host's address built in.
  */
 const FOLLOWS_PROXY = 'proxy offer'
 
-function whyUnsigned(signed: SignedPrograms | null, { card, isDhcp, isUnsigned }: Network): string | null {
+function whyUnsigned(signed: SignedPrograms | null, { nic, isDhcp, isUnsigned }: Network): string | null {
   if (signed === null) return NEEDS_SECURE_BOOT_OFF
   if (isUnsigned) return 'with --unsigned, machines need Secure Boot off until they are installed'
   if (isDhcp || signed.networkGrub.includes(FOLLOWS_PROXY)) return null
-  return `this system’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. It can stay on with --dhcp on a separate switch, with \`muster image stick\`, or with next-server ${card.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
+  return `this image’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. To keep Secure Boot on, use --dhcp on a separate switch, use \`muster image stick\`, or set next-server ${nic.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
 }
 
 interface BootPlace {
   readonly image: DiskImage
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly url: string
   readonly wipe: readonly string[]
   readonly mark: string
@@ -92,9 +92,9 @@ interface BootPlace {
 /** Writes the GRUB configuration to the TFTP root. Call `writeBootPrograms` first. */
 export async function writeBootFiles(
   tftp: string,
-  { image, card, url, wipe, mark }: BootPlace,
+  { image, nic, url, wipe, mark }: BootPlace,
 ): Promise<void> {
-  const media = `(tftp,${card.address})`
+  const media = `(tftp,${nic.address})`
   await writeFile(join(tftp, 'machines.cfg'), '# Machines that skip the installer.\n')
   await writeFile(join(tftp, 'processor.cfg'), '# Requested by machines with an unsupported CPU.\n')
   const config = [
@@ -105,7 +105,8 @@ export async function writeBootFiles(
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'set leave=',
     'source "$media/machines.cfg"',
-    // GRUB reports an event by fetching a file, which then appears in dnsmasq's log.
+    // Define a GRUB function that reports an event to this server. It requests a file named after the event over TFTP,
+    // and muster sees the request in dnsmasq's log.
     'function tell { source "$media/$1.cfg"; }',
     INSTALLER_GRUB,
   ]

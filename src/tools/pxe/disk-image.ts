@@ -18,7 +18,7 @@ export interface DiskImage {
   readonly size: number
   /** The GPT disk GUID as 32 hexadecimal digits in on-disk order. All copies of the image share it. */
   readonly id: string
-  /** The UUID of the COS_STATE file system, which upgrades preserve. */
+  /** The file system UUID of the state partition, which holds the OS slots. OS upgrades do not change this UUID. */
   readonly state: string
   /** The byte offset of each partition, by name. */
   readonly begins: ReadonlyMap<string, number>
@@ -39,7 +39,10 @@ const Table = z.object({
 const notADisk = (message: string): DiskError =>
   new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify a disk image created by `muster image make`')
 
-/** @throws DiskError if the file is not a muster disk image */
+/**
+ * Reads the partition layout of a disk image.
+ * @throws DiskError if the file is not a muster disk image
+ */
 export async function readDiskImage(path: string): Promise<DiskImage> {
   await access(path, constants.R_OK).catch((error: unknown) => {
     const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`

@@ -27,7 +27,7 @@ export interface Dnsmasq {
 }
 
 interface Options {
-  readonly card: BootInterface
+  readonly nic: BootInterface
   readonly isDhcp: boolean
   readonly files: BootFiles
   /** An IP address that must not be leased to any machine. */
@@ -65,7 +65,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
       `dnsmasq exited: ${explainDenial('dnsmasq', output) || 'it gave no reason'}`,
-      '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
+      'check with `ss -lunp` whether another program uses UDP port 67, 69 or 4011 on this computer',
     )
   })
   // Avoid an unhandled rejection. Callers that await `ended` still get the error.
@@ -81,7 +81,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
 }
 
 export function dnsmasqArguments({
-  card: { name, address, netmask },
+  nic: { name, address, netmask },
   isDhcp,
   files,
   reserved,
@@ -103,8 +103,9 @@ export function dnsmasqArguments({
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,
-    // Leases are infinite, so that machines keep their addresses after this server stops. The lease file keeps a later
-    // run from reusing those addresses. dnsmasq's own ping check is not enough, as it sends only six pings in 30 s.
+    // Leases are infinite, so that machines keep their addresses after this server stops. When the server runs again,
+    // its lease file prevents it from handing out the same addresses. dnsmasq also pings an address before leasing it,
+    // but skips that check after six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [
@@ -114,7 +115,9 @@ export function dnsmasqArguments({
   ]
 }
 
-/** A locally administered MAC address that no hardware has. It is used to reserve an IP address. */
+/**
+ * A MAC address that no real hardware has. Assigning an IP address to it stops dnsmasq from leasing that IP address.
+ */
 const UNUSED_MAC = '02:00:00:00:00:00'
 
 /** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */

@@ -24,6 +24,7 @@ const PACKED = /\.(gz|xz|zst)$/
 const plain = (path: string): string => path.replace(PACKED, '')
 
 /**
+ * Copies the kernel modules and firmware that the installer needs from the OS image.
  * @param system the path of a root file system image
  * @param root the installer's root directory. Nothing is copied if the kernel has all drivers built in
  */

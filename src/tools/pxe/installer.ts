@@ -24,7 +24,10 @@ import { INSTALLER } from './texts.ts'
 export interface Installer {
   readonly kernel: string
   readonly initrd: string
-  /** The volume ID that the installer writes to each disk's EFI partition, in GRUB's format: 1A2B-3C4D. */
+  /**
+   * A random ID, such as 1A2B-3C4D, that the installer sets as the volume ID of each disk's EFI partition. GRUB skips
+   * the installer if it finds this ID, so that --wipe does not reinstall a machine at every boot.
+   */
   readonly mark: string
   readonly programs: BootPrograms
 }
@@ -60,7 +63,7 @@ export async function makeInstaller(
   await addDrivers(system, root, kernelPath)
   await rm(system)
   await writeFile(join(root, 'bin/busybox'), busybox, { mode: 0o755 })
-  // The kernel calls /sbin/modprobe to load modules on demand.
+  // Link /sbin to /bin, where busybox is, because the kernel runs /sbin/modprobe to load modules on demand.
   await execa('ln', ['-s', 'bin', join(root, 'sbin')])
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
   await writeFile(
@@ -75,7 +78,7 @@ export async function makeInstaller(
   await writeFile(join(root, 'pieces'), rows.filter((_, i) => !isAtEnd(i)).join(''))
   await writeFile(join(root, 'ends'), rows.filter((_, i) => isAtEnd(i)).join(''))
   const initrd = join(work, 'initrd')
-  // Pack the initrd without device nodes, because the kernel creates them. File ownership does not matter.
+  // Pack the initrd with all files owned by root. It needs no device nodes, because the kernel creates them.
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })

@@ -14,15 +14,15 @@ export interface Machine {
   percent: number | null
   /** The time of the machine's last state change or PXE request, in milliseconds. */
   heardAt: number
-  /** Whether this run of the server installed the machine. */
+  /** Whether the current `muster image serve` process installed the machine. */
   isInstalledHere: boolean
   /** Whether the machine skips the installer and boots from its own disk at its next network boot. */
   leaves: 'always' | 'once' | 'no'
 }
 
 /**
- * The states that installers report. If the disk has data, `waits` means it needs confirmation,
- * and `asks` needs --wipe.
+ * The states that an installer can report. `waits` and `asks` both mean that the disk already has data. `waits` means
+ * that the user is being prompted to erase it. `asks` means that no prompt is possible, so the user must pass --wipe.
  */
 const REPORTED = [
   'writing',
@@ -48,7 +48,10 @@ export type MachineState =
   | 'member'
   | Reported
 
-/** Whether a machine in each state skips the installer at its next boot. Other states keep the previous value. */
+/**
+ * For each installation state, whether a machine that enters the state skips the installer at its next network boot.
+ * Entering a state that is not listed leaves that decision unchanged.
+ */
 const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['leaves']>> = {
   installed: 'always',
   asks: 'always',
@@ -66,13 +69,16 @@ const MACHINES_MAX = 4_096
 /** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
 const DOWNLOAD_TIMEOUT_MS = 45_000
 const NO_DOWNLOAD_TEXT =
-  'sent a PXE request, but loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
+  'sent a PXE request, but loaded nothing. Open UDP ports 69 and 4011 in this computer’s firewall, and switch off any other PXE server. If that does not help, use --dhcp on a separate switch, use `muster image stick`, or set next-server and the boot file name in your DHCP server'
 /** How long to wait for the installer's first report. Hardware needs under a minute, but emulators are slower. */
 const INSTALLER_TIMEOUT_MS = 300_000
 const NO_REPORT_TEXT =
   'loaded the installer, but has not reported since. Look at its screen, or use `muster image stick`, which needs no network'
 const BOOT_PROGRAM = 'is loading the boot loader'
-/** shim downloads the signed GRUB, so this step proves that the firmware has started shim. */
+/**
+ * The progress text for a machine that downloads the signed GRUB. Only shim, the first Secure Boot stage, requests that
+ * file, so the download also shows that shim has started.
+ */
 const SIGNED_GRUB = 'is loading the signed GRUB'
 const STEPS: Readonly<Record<string, string>> = {
   'bios.0': `${BOOT_PROGRAM} (BIOS)`,
@@ -88,7 +94,7 @@ const STEPS: Readonly<Record<string, string>> = {
 const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   [
     STEPS['bios.0'],
-    'loaded the boot loader, which then requested no files. Let the machine boot with UEFI, or use `muster image stick`',
+    'loaded the boot loader, which then requested no files. Switch the machine to UEFI boot, or use `muster image stick`',
   ],
   [
     STEPS['uefi.efi'],
@@ -103,7 +109,10 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
     'loaded the signed GRUB, which then requested no files from this computer. GRUB uses the DHCP server instead if that server offers its own boot file. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
   ],
 ])
-/** GRUB requests this file to report a 32-bit x86 CPU (config/installer/grub.cfg). */
+/**
+ * The file that GRUB requests over TFTP to tell this server that the machine has an unsupported 32-bit x86 CPU (see
+ * config/installer/grub.cfg).
+ */
 const OTHER_CPU = 'processor.cfg'
 const WRONG_HARDWARE_TEXT = 'has a CPU or firmware type that the image does not support'
 const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
@@ -113,7 +122,10 @@ export class Machines {
   readonly #onChange: (machine: Machine) => void
   readonly #kinds: readonly number[]
 
-  /** @param kinds the PXE client architecture types that the image supports */
+  /**
+   * Creates a tracker that calls `onChange` when a machine's boot or installation state changes.
+   * @param kinds the PXE client architecture types that the image supports
+   */
   constructor(kinds: readonly number[], onChange: (machine: Machine) => void) {
     this.#kinds = kinds
     this.#onChange = onChange
@@ -153,7 +165,7 @@ export class Machines {
     machine.address = address
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
-      // A progress report also sets the state to `writing`, because the installer's earlier report may have been lost.
+      // This report contains a percentage. Set the state too, in case the installer's first `writing` report was lost.
       Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
@@ -175,7 +187,7 @@ export class Machines {
   }
 
   /** Marks the machines whose network boot has timed out. */
-  look(now: number): void {
+  expire(now: number): void {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
       if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS)

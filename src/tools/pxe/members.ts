@@ -1,9 +1,9 @@
 /**
- * Watches installed machines join the cluster, by connecting to them with the image's token. This host does not
- * announce itself, so it is never counted as a member.
+ * Watches newly installed machines join the cluster, by connecting to them with the disk image's network token. This
+ * host does not announce itself, so it is never counted as a member.
  *
- * The connection authenticates a peer's ID and address. Membership is only claimed by peers, and anyone with the token
- * can forge it. Use it to show progress, never to trust a machine.
+ * The connection authenticates a peer's ID and address, but not the peer's claim to be a cluster member, which anyone
+ * with the token can forge. Use that claim only to show progress, never to decide which machines to trust.
  */
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -66,7 +66,7 @@ export async function followMembers(token: Token, options: Options): Promise<() 
     dht: false,
     isInside: () => false,
     isMember: () => true,
-    rules: { fault: () => null, newest: () => 0 },
+    rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => {
       const answer = handleMessage(decodeMessage(bytes))
       if (answer !== null) network.send(from, encodeMessage(answer))

@@ -13,7 +13,10 @@ export interface BootInterface {
   readonly netmask: string
 }
 
-/** @param name the interface to use, or null to select the only wired interface @throws ServeError */
+/**
+ * Selects the network interface on which to serve PXE requests.
+ * @param name the interface to use, or null to select the only wired interface @throws ServeError
+ */
 export function chooseInterface(name: string | null): BootInterface {
   const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
@@ -55,11 +58,11 @@ export function sharedAddressWarning(
   { name, address, netmask }: BootInterface,
 ): string | null {
   if (shared === address)
-    return `the shared address ${shared} is this computer’s own (${name}): no server takes it until this computer has another one`
+    return `the shared address ${shared} is in use by this computer (${name}): the servers cannot claim the address until this computer releases it`
   const wanted = ipaddr.parse(shared)
   const prefix = ipaddr.IPv4.parse(netmask).prefixLengthFromSubnetMask() ?? 0
   if (wanted.kind() === 'ipv6' || wanted.match(ipaddr.parse(address), prefix)) return null
-  return `the shared address ${shared} is not in the network of ${name} (${address}/${prefix}), so it will not answer here: if the machines stay here, correct \`address:\` and make the image again`
+  return `the shared address ${shared} is not in the network of ${name} (${address}/${prefix}), so the address will be unreachable. If the machines will stay on this network, correct \`address:\` and rebuild the image`
 }
 
 /** Requests a DHCP lease without using it. Returns the DHCP server's address, or null if none answers. */

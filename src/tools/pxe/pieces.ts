@@ -13,10 +13,16 @@ export interface Piece {
 
 /** The maximum size of a data chunk, which the installer holds in memory. */
 const PIECE_MIB = 32
-/** The maximum size of a chunk of zeros. The limit exists only to keep the progress display moving. */
+/**
+ * The maximum size of an all-zero chunk of the disk image. The installer reports progress between chunks, so a larger
+ * chunk would make the installation appear stuck.
+ */
 const ZEROS_MIB = 256
 
-/** Splits the image. The first and last MiB hold the GPT and are separate chunks, so they can be written last. */
+/**
+ * Splits a disk image into chunks. The first and last MiB hold the partition table and get their own chunks. The
+ * installer writes those two last, so that an interrupted installation does not leave a disk that looks complete.
+ */
 export async function piecesOf(path: string, size: number, signal: AbortSignal): Promise<readonly Piece[]> {
   const pieces: Piece[] = []
   await using file = await open(path)

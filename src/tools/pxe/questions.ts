@@ -75,7 +75,7 @@ export class Questions {
   }
 
   /** Withdraws the prompts that their machines have stopped repeating. */
-  look(now: number): void {
+  expire(now: number): void {
     for (const [card, { heardAt }] of this.#byMac) if (now - heardAt > EXPIRY_MS) this.withdraw(card)
   }
 }

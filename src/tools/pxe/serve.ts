@@ -34,13 +34,13 @@ export interface ClusterOnDisk {
 export interface ConnectedMember extends ClusterPlace {
   /** The member's IP address on the LAN. */
   readonly ip: string
-  /** Whether the member's MAC address belongs to a machine that this run of the server installed. */
+  /** Whether the current `muster image serve` process installed this member, judging by the member's MAC address. */
   readonly isInstalledHere: boolean
 }
 
 export interface ServeOptions {
   /** The network interface to serve on, or null to select it automatically. */
-  readonly card: string | null
+  readonly nic: string | null
   /** Act as the DHCP server, for a network that has none. */
   readonly isDhcp: boolean
   /** Serve the unsigned GRUB, which has this host's IP address embedded. */
@@ -51,7 +51,7 @@ export interface ServeOptions {
   readCluster(cloudConfig: string): ClusterOnDisk | null
   onStep(text: string): void
   /** Called when the server is ready, so that the machines can be powered on. */
-  onReady(card: BootInterface): void
+  onReady(nic: BootInterface): void
   onMachine(machine: Machine): void
   /** Prompts the user for confirmation. Null if the command is not interactive. */
   readonly ask: ConfirmInstall | null
@@ -73,19 +73,19 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     setpriv: 'util-linux',
     busybox: 'busybox-static',
   })
-  const card = chooseInterface(options.card)
+  const nic = chooseInterface(options.nic)
   const image = await readDiskImage(path)
   // Use /tmp, because the dnsmasq user may not be able to read other directories.
   const directory = await mkdtemp('/tmp/muster-serve-')
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => rm(directory, { recursive: true, force: true }))
   await chmod(directory, 0o755)
-  await checkDhcp(card, directory, options)
+  await checkDhcp(nic, directory, options)
 
   options.onStep('reading the disk')
-  const { offer, cluster, mark } = await prepare(image, directory, card, options)
+  const { offer, cluster, mark } = await prepare(image, directory, nic, options)
   const { token = null, address = null } = cluster ?? {}
-  const warning = address === null ? null : sharedAddressWarning(address, card)
+  const warning = address === null ? null : sharedAddressWarning(address, nic)
   if (warning !== null) options.onStep(warning)
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
   const tftp = join(directory, 'tftp')
@@ -96,16 +96,16 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     options.onMachine(machine)
   })
   const server = await startImageServer({
-    address: card.address,
+    address: nic.address,
     image,
     wipe,
     onReport: (report) => machines.reported(report, performance.now()),
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeBootFiles(tftp, { image, card, url: server.url, wipe, mark })
+  await writeBootFiles(tftp, { image, nic, url: server.url, wipe, mark })
   const dnsmasq = startDnsmasq({
-    card,
+    nic,
     isDhcp,
     directory,
     reserved: address,
@@ -115,12 +115,12 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   })
   cleanup.defer(() => dnsmasq.stop())
   const timer = setInterval(() => {
-    machines.look(performance.now())
-    questions.look(performance.now())
+    machines.expire(performance.now())
+    questions.expire(performance.now())
   }, CHECK_INTERVAL_MS)
   cleanup.defer(() => clearInterval(timer))
   if (token !== null) cleanup.defer(await followCluster(token, machines, options))
-  options.onReady(card)
+  options.onReady(nic)
   await Promise.race([dnsmasq.ended, aborted(signal, dnsmasq)])
 }
 
@@ -163,27 +163,27 @@ function refuseWithoutRoot(): void {
   if (process.getuid?.() === 0) return
   throw new ServeError(
     'MUSTER_E_SERVE_HERE',
-    'only root can serve machines that boot from the network',
+    'only root can run the network boot (PXE) server',
     'run the command with `sudo`',
   )
 }
 
 /** Rejects --dhcp if the network has a DHCP server, to avoid duplicate leases. Warns if there would be no server. */
 async function checkDhcp(
-  card: BootInterface,
+  nic: BootInterface,
   work: string,
   { isDhcp, signal, onStep }: ServeOptions,
 ): Promise<void> {
-  const server = await findDhcpServer(card, work, signal)
+  const server = await findDhcpServer(nic, work, signal)
   if (isDhcp && server !== null)
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
-      `${card.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
-      'omit --dhcp: muster works alongside the existing DHCP server; or connect the machines to a separate switch',
+      `${nic.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
+      'omit --dhcp, so that muster works alongside the existing DHCP server. Alternatively, connect the machines to a separate switch',
     )
   if (!isDhcp && server === null)
     onStep(
-      `no DHCP server answers on ${card.name}, and machines need one: check the cable, or use --dhcp on a separate switch`,
+      `no DHCP server answers on ${nic.name}, but the machines need DHCP to boot: check the cable, or use --dhcp on a separate switch`,
     )
 }
 
@@ -191,14 +191,14 @@ async function checkDhcp(
 async function prepare(
   image: DiskImage,
   directory: string,
-  card: BootInterface,
+  nic: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
 ): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
   const work = await workBeside(image.path)
   try {
     const pieces = await piecesOf(image.path, image.size, signal)
     const installer = await makeInstaller(image, pieces, work, signal)
-    const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { card, isDhcp, isUnsigned })
+    const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
     return { offer, mark: installer.mark, cluster: readCluster(await copyCloudConfig(image, work)) }
   } finally {
     await rm(work, { recursive: true, force: true })

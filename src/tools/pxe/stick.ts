@@ -30,7 +30,10 @@ const EARLY = `search --no-floppy --set=root --label ${LABEL}
 configfile /muster/grub.cfg
 `
 
-/** @returns the required capacity of the USB stick in bytes @throws DiskError */
+/**
+ * Writes a disk image and its installer to a USB stick or a file.
+ * @returns the required capacity of the USB stick in bytes @throws DiskError
+ */
 export async function makeStick(path: string, options: StickOptions): Promise<number> {
   const { output, signal, onStep } = options
   const isStick = await isDevice(output)

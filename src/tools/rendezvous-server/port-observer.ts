@@ -1,6 +1,7 @@
 /**
- * Tells machines their public WireGuard port, like a STUN server. WireGuard cannot send STUN requests, so a machine
- * registers a random public key here and has WireGuard send a handshake for that key.
+ * Tells machines behind NAT their public WireGuard port, like a STUN server. WireGuard cannot send STUN requests, so a
+ * machine registers a random public key here, and makes WireGuard send this server a handshake addressed to that key.
+ * The server replies with the source address and port of that handshake.
  */
 import type { Stream } from '@libp2p/interface'
 import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
@@ -14,13 +15,19 @@ import { initiationFor, isHandshakeInitiation } from './handshake-initiation.ts'
 const KEY_BYTES = 32
 const REQUESTS_MAX = 128
 const CLIENT_REQUESTS_MAX = REQUESTS_MAX / 2
-/** The request limit per client IP. Each machine asks at most every 25 s, but all ask at once after a power cut. */
+/**
+ * The rate limit per client IP on requests to discover a public port. Each machine asks at most every 25 s, but all
+ * machines behind one NAT ask at once after a power cut.
+ */
 const REQUESTS_PER_SECOND = 4
 const REQUESTS_BURST = 128
-/** The limit on handshakes examined per client IP. Checking a handshake against one key takes 15 µs. */
+/**
+ * The rate limit per client IP on incoming WireGuard handshakes. It bounds CPU use: matching a handshake costs 15 µs
+ * for each pending request.
+ */
 const HANDSHAKES_PER_SECOND = 20
 const HANDSHAKES_BURST = 128
-/** The rate limit key shared by all source addresses that have no pending request. */
+/** The rate limit key that is shared by all UDP senders without a pending port discovery request. */
 const NO_CLIENT = ''
 
 interface PortRequest {
@@ -34,7 +41,7 @@ export class PortObserver {
   readonly #requestLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   readonly #handshakeLimits = new KeyedRateLimits(HANDSHAKES_PER_SECOND, HANDSHAKES_BURST)
 
-  /** Serves one port request. `client` is the sender's rate limit key. */
+  /** Answers a machine's request for its public WireGuard port. `client` identifies the sender for rate limiting. */
   async serve(stream: Stream, client: string): Promise<void> {
     const signal = AbortSignal.timeout(PORT_MS)
     const asked = new TypedStream(stream, RELAY_CODEC)
@@ -64,9 +71,9 @@ export class PortObserver {
     if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
     const client = rateLimitKey(address)
     const ofClient = [...this.#requests].filter((request) => request.client === client)
-    // An ISP may use different source addresses for UDP and TCP, so a packet from an unknown address is checked against
-    // all pending requests. Unknown addresses share one rate limit, so that a flood from them cannot affect known
-    // clients.
+    // Match the handshake against the pending requests from the same IP address. If there are none, try all requests,
+    // because an ISP may give a client different addresses for TCP (the request) and UDP (the handshake). Such unknown
+    // senders share one rate limit, so that they cannot flood the server.
     const [limitKey, requests] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#requests]]
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))

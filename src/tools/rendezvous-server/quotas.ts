@@ -6,13 +6,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { RateLimit } from '../../host/base/rate-limit.ts'
 import { RELAYED_MAX, type RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
 
-/** The limit on relayed connections per room or client address. A full mesh of sixteen machines needs 120. */
+/**
+ * The limit on relayed connections per room (group of peers) and per client IP address. For scale, connecting every
+ * pair of 16 machines takes 120 connections.
+ */
 const RELAYED_EACH_MAX = RELAYED_MAX / 2
 /** The bandwidth limits: 100 Mbit/s in total, and 20 Mbit/s per room or client address. */
 const BYTES_PER_SECOND = 12_500_000
 const BYTES_PER_SECOND_EACH = 2_500_000
 const BURST_SECONDS = 2
-/** The bandwidth guaranteed to each connection, so that heartbeats and votes do not wait behind downloads. */
+/**
+ * The bandwidth that each relayed connection gets even when the shared limits are used up. Otherwise large downloads
+ * could block other connections' heartbeats and consensus votes.
+ */
 const GUARANTEED_BYTES_PER_SECOND = 4 * 1024
 const GUARANTEED_BURST = 64 * 1024
 
@@ -63,7 +69,7 @@ export class RelayQuota implements RelayShare {
     return this.#own.take(bytes, now) || this.#debtMs(bytes, now) === 0
   }
 
-  async turn(): Promise<void> {
+  async waitForBudget(): Promise<void> {
     await sleep(this.#debtMs(0, performance.now()))
   }
 

@@ -30,7 +30,10 @@ export class RendezvousStore extends BoundedStore {
     return !text.startsWith(RECORDS) && !(text.startsWith(PEERS) && value.length > PEER_BYTES_MAX)
   }
 
-  /** Omits provider records whose peer entry was evicted, because they would break the DHT's response. */
+  /**
+   * Lists the stored DHT records. A provider record is skipped if its peer's addresses have been evicted from the
+   * store, because the DHT fails to answer a query that includes an unknown peer.
+   */
   override async *_all(query: Query): AsyncGenerator<Pair> {
     const { prefix = '' } = query
     if (!prefix.startsWith(PROVIDERS)) return yield* super._all(query)

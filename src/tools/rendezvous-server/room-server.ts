@@ -1,7 +1,9 @@
 /**
- * Implements the rendezvous server's relay. Machines in the same room can request a relayed stream to each other, and a
- * UDP relay for WireGuard. The machines verify the token end to end and the server never has it, so an attacker gains
- * no more access than through an open port.
+ * Implements the rendezvous server's relay. Machines join a room (a group of peers), and can then request a relayed
+ * stream and a WireGuard UDP relay to any other machine in that room.
+ *
+ * The server never has the network token, and machines authenticate each other end to end. An attacker who reaches a
+ * machine through the relay therefore gains no more than by connecting to its port directly.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -27,7 +29,10 @@ import { streamLimits } from '../../host/net/rpc/exchange.ts'
 import { PortObserver } from './port-observer.ts'
 import { type RelayQuota, RelayQuotas } from './quotas.ts'
 
-/** The limit on relay sessions. It leaves the rest of the server's connections for DHT lookups. */
+/**
+ * The maximum number of machines registered with the relay. It is lower than the server's connection limit, so that
+ * connections remain available for DHT lookups.
+ */
 const MEMBERS_MAX = 300
 const ROOM_MEMBERS_MAX = 128
 /** The limit on sessions from one client IP address, which all machines behind one NAT share. */
@@ -36,7 +41,10 @@ const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
 /** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
 const IDLE_MS = 10 * 60_000
 const IDLE_CHECK_MS = 60_000
-/** The limit on relay requests per client IP. The burst lets a site reconnect to all peers after a power cut. */
+/**
+ * The sustained rate limit on relay requests per client IP. REQUESTS_BURST allows more for a short time, so that all
+ * machines behind one NAT can reconnect after a power cut.
+ */
 const REQUESTS_PER_SECOND = 2
 const REQUESTS_BURST = 128
 const ANSWERS_APART_MS = 500
@@ -47,7 +55,9 @@ interface RoomMember extends RoomPlace {
 }
 
 interface RelayedPair {
-  /** The key that identifies the two machines, in the format that the UDP relay uses. */
+  /**
+   * Identifies the pair of machines that this stream connects. The UDP relay uses this key to find the pair's quota.
+   */
   readonly pair: string
   readonly quota: RelayQuota
 }

@@ -43,8 +43,8 @@ export class BuildLog {
     }
     const name = /^Get:\d+ \S+ \S+ \S+ (\S+)/.exec(line)?.[1]
     if (name !== undefined) this.#count('Get', 'downloading', name)
-    const [, verb, other = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
-    if (verb === 'Unpacking' || verb === 'Setting up') this.#count(verb, verb.toLowerCase(), other)
+    const [, action, other = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
+    if (action === 'Unpacking' || action === 'Setting up') this.#count(action, action.toLowerCase(), other)
   }
 
   #count(kind: 'Get' | 'Unpacking' | 'Setting up', doing: string, name: string): void {
@@ -59,34 +59,34 @@ export class BuildLog {
     if (unknown.length > 0)
       return [
         `Debian 13 has no package ${[...new Set(unknown)].join(', ')} for this architecture`,
-        'correct `packages:` in the cloud-config; packages.debian.org finds their names',
+        'correct `packages:` in the cloud-config; you can look up package names at packages.debian.org',
       ]
     if (/No space left on device|enough free space/.test(text))
-      return ['the disk is full', 'make room in /var/tmp, or name another folder in TMPDIR']
+      return ['the disk is full', 'free up space in /var/tmp, or set TMPDIR to another directory']
     const denied = first(/^unshare: .*|^.*mounted with noexec or nodev.*/m)
     if (denied !== undefined)
       return [
         `an OS image cannot be built on this computer: ${denied}`,
-        'a container must be privileged for this, and TMPDIR (else /var/tmp) must not be mounted with noexec or nodev',
+        'if you build in a container, the container must be privileged. Also check that TMPDIR (by default /var/tmp) is not mounted with noexec or nodev',
       ]
     const unsigned = first(/^.*(NO_PUBKEY|Missing key|is not signed).*/m)
     if (unsigned !== undefined)
       return [
-        `Debian’s signature cannot be checked: ${unsigned}`,
-        'update debian-archive-keyring: it must know the keys of Debian 12 or 13',
+        `the Debian repository’s signature cannot be verified: ${unsigned}`,
+        'update debian-archive-keyring to a version that contains the signing keys for Debian 12 or 13',
       ]
     const unreached = first(/^[EW]: (Failed to fetch|The repository|Release file) .*/m)
     if (unreached !== undefined)
       return [
         `Debian’s packages cannot be downloaded: ${unreached.slice(3).replace(/\/\/[^/\s]*@/g, '//')}`,
-        'check this computer’s clock and internet; set a proxy with `sudo http_proxy=URL …`, or a mirror in image.mirror',
+        'check this computer’s clock and internet connection. If necessary, set a proxy with `sudo http_proxy=URL …`, or a mirror in image.mirror',
       ]
     // Everything after mmdebstrap's first error is cleanup output.
     const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))
     const output = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')
     return [
       `the build failed while ${this.#step || 'starting mmdebstrap'}:\n${output.slice(-LINES_SHOWN).join('\n')}`,
-      'if these lines name one of your packages or files, leave it out; else run the command again',
+      'if the output mentions a package or file that you added, remove that package or file. Otherwise, run the command again',
     ]
   }
 }

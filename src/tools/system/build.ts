@@ -6,7 +6,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
-import { type DebianArchitecture, ownDebianArchitecture, PROCESSORS } from './architectures.ts'
+import { CPU_ARCHITECTURES, type DebianArchitecture, ownDebianArchitecture } from './architectures.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
@@ -34,7 +34,7 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
 
 /** Lists the missing build prerequisites other than programs: the Debian keyring and a CPU emulator. */
 export function missingBuildDependencies(arch: DebianArchitecture): Lack[] {
-  const { qemu } = PROCESSORS[arch]
+  const { qemu } = CPU_ARCHITECTURES[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.
   const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))
@@ -52,7 +52,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
   const work = await workIn(options.temporary)
   try {
     const added = join(work, 'added')
-    // Download first, because downloads are quicker and more likely to fail than the rest of the build.
+    // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
     if (program) await placeProgram(program, join(added, 'usr/bin', kubernetes.cluster.distribution))
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
@@ -70,7 +70,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
 }
 
 async function workIn(folder: string): Promise<string> {
-  const hint = 'choose another folder with `sudo TMPDIR=FOLDER …`'
+  const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
   const free = await freeBytes(folder).catch((error: unknown) => {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',

@@ -7,7 +7,10 @@ import type { OriginOptions } from '../../host/downloads/origin.ts'
 /** The default architectures. Both are included, because the target machines may differ from the build host. */
 const DEFAULT_ARCHITECTURES: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
 
-/** @param architectures the target architectures, or an empty list for amd64 and arm64 @throws ContentError */
+/**
+ * Adds the official k3s download to cluster settings that specify no download.
+ * @param architectures the target architectures, or an empty list for amd64 and arm64 @throws ContentError
+ */
 export async function withRelease(
   settings: ClusterSettings,
   architectures: readonly ReleaseArchitecture[],

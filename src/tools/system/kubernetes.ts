@@ -57,9 +57,9 @@ export async function kubernetesFor(
   }
   const hint = `put the file with SHA-256 ${sha256} at ${beside}`
   if (found !== null) {
-    const differs = `${beside} has SHA-256 ${found}, which is not that of ${name}`
+    const differs = `${beside} has SHA-256 ${found}, which does not match the checksum for ${name}`
     const own =
-      'if it is your own build, name its version and checksum in distribution.version and distribution.download'
+      'if the file is your own build, specify its version and checksum in distribution.version and distribution.download'
     if (url === null) throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', differs, `${hint}; ${own}`)
     onStep(`${differs}, so it is not used; ${own}`)
   }
@@ -120,6 +120,6 @@ export async function checkKubernetes(
   throw new DiskError(
     'MUSTER_E_DISK_BUILD',
     `${kind} does not report its version in the new OS image: ${all.trim().slice(0, 300) || 'no output'}`,
-    `use the binary of a ${kind} release for the machines’ architecture; if your own build needs libraries, list them in \`packages\``,
+    `use a ${kind} release binary for the machines’ architecture; if your own build needs libraries, list them in \`packages\``,
   )
 }

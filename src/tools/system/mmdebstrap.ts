@@ -48,7 +48,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     '--variant=apt',
     `--architectures=${arch}`,
     `--keyring=${KEYRING}`,
-    // build.ts has already checked for the emulator, and mmdebstrap's own check needs an extra program.
+    // Skip mmdebstrap's check for QEMU, which needs an extra program. build.ts has already checked for QEMU.
     '--skip=check/qemu',
     // apt inside the chroot also needs to verify signatures and certificates.
     `--include=debian-archive-keyring${mirror.startsWith('https:') ? ',ca-certificates' : ''}`,
@@ -96,7 +96,8 @@ function environmentOf({
     ...Object.fromEntries(ofApt),
     PATH: `/usr/sbin:/usr/bin:/sbin:/bin:${process.env.PATH ?? ''}`,
     LC_ALL: 'C.UTF-8',
-    // QEMU's default CPU emulates pointer authentication, which makes Debian 13's programs several times slower.
+    // For cross-builds, emulate an ARM CPU without pointer authentication. QEMU's default CPU has that feature, and
+    // emulating it makes Debian 13's programs several times slower.
     ...(process.arch !== 'arm64' && { QEMU_CPU: 'cortex-a72' }),
     ADDED: added,
     OWN: files ?? '',

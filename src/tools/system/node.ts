@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
-import { type DebianArchitecture, PROCESSORS } from './architectures.ts'
+import { CPU_ARCHITECTURES, type DebianArchitecture } from './architectures.ts'
 
 /** The pinned Node.js release. A test checks that it matches package-lock.json. */
 export const PINNED_NODE = {
@@ -16,23 +16,31 @@ export const PINNED_NODE = {
   },
 } as const
 
-/** Whether the running Node.js can be copied. An unpinned release may need libraries that the image lacks. */
+/**
+ * Whether the running Node.js binary can be copied into an OS image. It must have the image's architecture and the
+ * version in PINNED_NODE, because other builds may need shared libraries that the image lacks.
+ */
 export const hasNodeFor = (arch: DebianArchitecture): boolean =>
-  PROCESSORS[arch].node === process.arch && process.versions.node === PINNED_NODE.version
+  CPU_ARCHITECTURES[arch].node === process.arch && process.versions.node === PINNED_NODE.version
 
 /** Returns the path of a Node.js binary for the architecture, downloading it if necessary. */
 export async function nodeFor(arch: DebianArchitecture, work: string, signal: AbortSignal): Promise<string> {
   if (hasNodeFor(arch)) return process.execPath
-  const name = `node-linux-${PROCESSORS[arch].node}`
+  const name = `node-linux-${CPU_ARCHITECTURES[arch].node}`
   const { version, integrity } = PINNED_NODE
   const folder = join(work, 'node')
   await mkdir(folder)
   const places = ['--pack-destination', folder, '--cache', join(folder, 'cache')]
   const options = ['--ignore-scripts', '--no-update-notifier', '--loglevel=error', ...places]
   const { ok, why } = await runProgram('npm', ['pack', ...options, `${name}@${version}`], { signal })
-  const hint = 'check that npm reaches its registry, also under sudo; npm_config_registry names a mirror'
+  const hint =
+    'check that npm can reach its registry, including under sudo. To use a mirror, set npm_config_registry'
   if (!ok)
-    throw new DiskError('MUSTER_E_DISK_BUILD', `npm cannot get Node for ${arch}: ${why.slice(0, 500)}`, hint)
+    throw new DiskError(
+      'MUSTER_E_DISK_BUILD',
+      `npm cannot download Node.js for ${arch}: ${why.slice(0, 500)}`,
+      hint,
+    )
   const archive = join(folder, `${name}-${version}.tgz`)
   const found = createHash('sha512')
     .update(await readFile(archive))

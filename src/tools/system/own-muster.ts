@@ -7,10 +7,16 @@ import { DiskError } from '../disk-images/errors.ts'
 import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
-/** Files that are not copied, because the image has its own glibc, tools and Node.js binary. */
+/**
+ * The parts of a muster installation that are not copied into an OS image: the bundled glibc and tools in `carried`,
+ * which Debian provides, and Node.js, which is added separately.
+ */
 const EXCLUDED = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
-/** @param program the running muster entry script @param prefix the directory that becomes /usr in the image */
+/**
+ * Copies the running muster installation into a new OS image.
+ * @param program the running muster entry script @param prefix the directory that becomes /usr in the image
+ */
 export async function placeMuster(program: string, prefix: string, signal: AbortSignal): Promise<void> {
   const installed = prefixOf(program)
   const files =
@@ -52,7 +58,7 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
     if (failed)
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
-        `the checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
+        `muster’s source checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
         'run `npm run bundle` in the checkout to see the full error',
       )
   }

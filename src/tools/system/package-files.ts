@@ -56,7 +56,8 @@ export function packageFiles(root: string): PackageFile[] {
   const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
     const name = file.slice('config/debian/'.length)
     const mode = statSync(join(root, file)).mode & 0o100 ? 0o755 : 0o644
-    // Users' Dockerfiles copy the initramfs files from share/muster, so install them there too.
+    // Install the initramfs files in share/muster as well as share/muster/debian, because users' existing Dockerfiles
+    // copy them from share/muster.
     const places = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
     return places.map((place) => copy(file, `share/muster/${place}`, mode))
   })

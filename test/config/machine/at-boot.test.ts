@@ -32,7 +32,7 @@ function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = fals
   else files.write('oem/90_custom.yaml', text)
   return applyCloudConfig({
     root: files.directory,
-    cards: [{ name: 'wlp2s0', address }],
+    interfaces: [{ name: 'wlp2s0', address }],
     isKnown: () => isKnown,
     takesLastNetwork,
   })

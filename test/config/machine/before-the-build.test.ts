@@ -100,7 +100,7 @@ describe('the machine’s part of a cloud-config', () => {
   ])('takes %j, with remarks on %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineErrors: [],
-      review: { remarks: keys.map((key) => ({ key })) },
+      review: { warnings: keys.map((key) => ({ key })) },
     })
   })
 

@@ -41,7 +41,7 @@ function errorOf(run: () => unknown): TokenIssue {
     expect(error.code).toBe('MUSTER_E_TOKEN')
     expect(error.message).not.toBe('')
     expect(error.hint).not.toBe('')
-    return error.fault
+    return error.issue
   }
   throw new Error('it is a token')
 }
@@ -146,8 +146,8 @@ describe('the fault of a text', () => {
     ['that ends within its name', textOf(bodyOf(1, 3, 'shop').slice(0, -1)), 'truncated'],
     ['that ends before its name', textOf(bodyOf(1, 3, '').slice(0, -1)), 'truncated'],
     ['with half a pin', textOf(bodyOf(1, 3, 'shop', new Uint8Array(16))), 'truncated'],
-  ])('%s is named', (_what, text, fault) => {
-    expect(errorOf(() => parseToken(text))).toBe(fault)
+  ])('%s is named', (_what, text, issue) => {
+    expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 
   test('in making one is named too', () => {

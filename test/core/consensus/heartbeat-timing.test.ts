@@ -3,11 +3,11 @@ import { millis, nodeId } from '../../../src/core/base/ids.ts'
 import {
   FULL_RATE_HEARTBEATS_MAX,
   LARGE_CLUSTER_FROM,
-  LARGE_CLUSTER_SILENT_MS,
+  LARGE_CLUSTER_TIMEOUT_MS,
   LEADER_HEARTBEAT_MS,
   LEADER_RECONNECT_MS,
   MEMBER_HEARTBEAT_MS,
-  SILENT_MS,
+  UNREACHABLE_AFTER_MS,
 } from '../../../src/core/base/timing.ts'
 import { livingVoters } from '../../../src/core/consensus/election.ts'
 import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
@@ -44,7 +44,7 @@ test('agents of a crowd that are late for some seconds are no news, and those of
   const aliveAfter = async (members: number): Promise<boolean> => {
     const { stage, agent, isAlive } = await large(members)
     stage.drop = (from) => from === agent
-    stage.pass(LARGE_CLUSTER_SILENT_MS - MEMBER_HEARTBEAT_MS - 1_000)
+    stage.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
     return isAlive()
   }
   expect(await aliveAfter(LARGE_CLUSTER_FROM)).toBe(true)
@@ -72,8 +72,8 @@ describe('a leader', () => {
     const { state } = leaderOf(stage)
     const [voter] = followersOf(stage)
     if (voter === undefined) throw new Error('nobody follows')
-    const isCounted = (silentMs: number): boolean => {
-      state.replication.acked.set(voter.id, millis(stage.now - silentMs))
+    const isCounted = (downtimeMs: number): boolean => {
+      state.replication.acked.set(voter.id, millis(stage.now - downtimeMs))
       return livingVoters(state, planIn(voter).plan, stage.now).includes(voter.id)
     }
     expect([isCounted(2 * LEADER_HEARTBEAT_MS + 1_000), isCounted(3 * LEADER_HEARTBEAT_MS)]).toEqual([
@@ -110,12 +110,12 @@ describe('an agent of a large cluster', () => {
     stage.drop = (from) => from === agent
     stage.pass(TIMES * MEMBER_HEARTBEAT_MS)
     expect(isAlive()).toBe(true)
-    stage.pass(TIMES * MEMBER_HEARTBEAT_MS + SILENT_MS)
+    stage.pass(TIMES * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
     expect(isAlive()).toBe(false)
     stage.drop = () => false
     stage.until(isAlive)
     stage.switchOff(agent)
-    stage.pass(SILENT_MS + 1_000)
+    stage.pass(UNREACHABLE_AFTER_MS + 1_000)
     expect(isAlive()).toBe(false)
   })
 

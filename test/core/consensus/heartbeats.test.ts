@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { generationTag, nodeId, term } from '../../../src/core/base/ids.ts'
-import { CONNECTED_SILENT_MS } from '../../../src/core/base/timing.ts'
+import { CONNECTED_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { factsOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
@@ -164,7 +164,7 @@ test('an agent without news beats every four seconds, and shows as silent after 
   stage.until(() => sent(agent, 'beat').length > before + 10)
   const lost = stage.now
   stage.until(() => isAlive() === false)
-  expect(stage.now - lost).toBeLessThanOrEqual(CONNECTED_SILENT_MS)
+  expect(stage.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
 test('a leader that is elected while others wait to be heard begins a picture of its own at once', async () => {

@@ -26,10 +26,10 @@ const memberOf = ({ id }: Actor) => plan.members.find((each) => each.id === id) 
 function without(...dead: Actor[]) {
   const own = alone(leader)
   const { state, step, effects } = own
-  const silent = new Set(dead.map(({ id }) => id))
+  const unanswered = new Set(dead.map(({ id }) => id))
   const witnesses = new Set([leader, second])
   const rounds: MessageOf<'probe'>[] = []
-  for (const id of silent) state.heard.set(id, step().now)
+  for (const id of unanswered) state.heard.set(id, step().now)
   const answer = (from: Actor, changes: Partial<MessageOf<'probe.answer'>> = {}): void => {
     const { run, asked, nodes } = rounds.at(-1) ?? expect.fail('nobody was asked')
     handleProbeAnswer(step(), from.id, { kind: 'probe.answer', run, asked, unreachable: nodes, ...changes })
@@ -39,16 +39,17 @@ function without(...dead: Actor[]) {
     if (witnesses.has(second)) answer(second)
     if (!witnesses.has(leader)) return
     handleProbe(step(), leader.id, request)
-    takeProbed(step(), { kind: 'probed', at: step().now, silent: request.nodes })
+    takeProbed(step(), { kind: 'probed', at: step().now, unanswered: request.nodes })
   }
   const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.order : []))
   return {
-    ...{ ...own, silent, witnesses, rounds, answer, orders },
+    ...{ ...own, unanswered, witnesses, rounds, answer, orders },
     /** @returns how many machines Kubernetes is to give up then */
     after(ms: number, isBehind = false): number {
       for (let left = ms; left > 0; left -= 100) {
         const { now } = step(100)
-        for (const { id } of plan.members) if (!silent.has(id) && id !== leader.id) state.heard.set(id, now)
+        for (const { id } of plan.members)
+          if (!unanswered.has(id) && id !== leader.id) state.heard.set(id, now)
         tickFailover({ ...step(), isBehind }, probe)
       }
       return orders().at(-1)?.lost.length ?? 0
@@ -60,7 +61,7 @@ function without(...dead: Actor[]) {
       state.mesh = facts
     },
     silentFor: ({ id }: Actor, ms: number) =>
-      state.silence.members.set(id, { since: millis(step().now - ms), seq: 0 }),
+      state.downtime.members.set(id, { since: millis(step().now - ms), seq: 0 }),
   }
 }
 
@@ -70,7 +71,7 @@ test('while all are heard, the leader looks only every four seconds', () => {
   const looks = new Set<number>()
   for (let i = 0; i < 16; i++) {
     own.after(500)
-    looks.add(own.state.failover.lookAt)
+    looks.add(own.state.failover.checkAt)
   }
   expect(looks.size).toBeLessThanOrEqual(3)
 })
@@ -83,7 +84,7 @@ describe('a silent machine', () => {
     expect(own.after(100)).toBe(1)
     own.after(2_000)
     expect(own.orders()).toHaveLength(5)
-    own.silent.clear()
+    own.unanswered.clear()
     expect(own.after(500)).toBe(0)
     expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
   })
@@ -111,7 +112,7 @@ describe('a silent machine', () => {
     const own = without()
     own.path('relayed')
     own.after(1_000)
-    own.silent.add(agent.id)
+    own.unanswered.add(agent.id)
     own.path('relayed')
     expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
   })
@@ -163,9 +164,9 @@ describe('witnesses', () => {
   test('say nothing about a machine that became a suspect after they were asked', () => {
     const own = without(agent)
     own.after(1_000)
-    own.silent.add(agents[1].id)
+    own.unanswered.add(agents[1].id)
     own.after(20_500)
-    for (const voter of [leader, second]) own.answer(voter, { unreachable: [...own.silent] })
+    for (const voter of [leader, second]) own.answer(voter, { unreachable: [...own.unanswered] })
     expect([own.after(500), own.after(2_000)]).toEqual([1, 2])
   })
 })
@@ -184,9 +185,9 @@ describe('half of the machines must be heard', () => {
   test('anew, if the suspect spoke while the leader was too busy to look', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
-    own.silent.clear()
+    own.unanswered.clear()
     own.after(100, true)
-    for (const { id } of agents) own.silent.add(id)
+    for (const { id } of agents) own.unanswered.add(id)
     own.after(30_000, true)
     expect(own.after(1_000)).toBe(0)
   })

@@ -23,7 +23,7 @@ function asked({
     ...own,
     at,
     knocked: (tookMs = PROBE_MS, begunAt = at) =>
-      takeProbed(own.step(tookMs), { kind: 'probed', at: begunAt, silent: nodes }),
+      takeProbed(own.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
     answers: () =>
       own.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
   }

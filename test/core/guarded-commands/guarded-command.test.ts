@@ -3,7 +3,7 @@ import {
   DECLINE_MS,
   GUARDED_COMMAND_ABANDONED_MS,
   GUARDED_COMMAND_ASK_MS,
-  HOLDER_SILENT_MS,
+  HOLDER_UNREACHABLE_MS,
   OS_STEADY_MS,
 } from '../../../src/core/base/timing.ts'
 import type { Effect, Event } from '../../../src/core/events.ts'
@@ -264,7 +264,7 @@ describe('a command under an act', () => {
     const { stage, leader } = await three()
     const first = askFor(stage, leader)
     expect(first).toMatchObject({ ok: false, later: true })
-    expect(first.message).toContain('hands over')
+    expect(first.message).toContain('must transfer leadership')
     stage.until(() =>
       stage.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
     )
@@ -304,7 +304,7 @@ describe('a command under an act', () => {
     expect(askFor(stage, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = stage.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
     if (agent === undefined) throw new Error('no agent')
-    expect(askFor(stage, agent).message).toMatch(/not given on a server/)
+    expect(askFor(stage, agent).message).toMatch(/not run on a server/)
   })
 
   test('of a person’s act ends by a person’s word, and by no time', async () => {
@@ -334,7 +334,7 @@ describe('a command under an act', () => {
       const plan: Plan = { ...bare, settings, datastore: { ...datastore, members: ids } }
       const step = { now: stage.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const asking = { verb: 'act-run', node: a.id, acceptDowntime: false } as const
-      return commandLockError(step, plan, asking, a.id)?.fault ?? null
+      return commandLockError(step, plan, asking, a.id)?.message ?? null
     }
     expect(errorOf(bare.voters)).toBeNull()
     expect(errorOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
@@ -375,7 +375,7 @@ describe('a holder that is gone', () => {
   test('is told of with what a person can do, and only while it is silent', async () => {
     const { stage, a, leader } = await running()
     const codes = (): string[] => statusIn(stage, leader).problems.map(({ code }) => code)
-    stage.pass(HOLDER_SILENT_MS + 10_000)
+    stage.pass(HOLDER_UNREACHABLE_MS + 10_000)
     expect(codes()).not.toContain('act.ghost')
     stage.switchOff(a)
     stage.pass(10_000)

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import {
-  DATASTORE_SILENT_MS,
+  DATASTORE_GAP_MAX_MS,
   ISOLATED_GAP_MS,
   ISOLATED_MS,
   OS_ROLLOUT_STEP_MS,
@@ -127,7 +127,7 @@ describe('a server whose image on trial cuts it off', () => {
     const { stage, server } = await cutOff(leaderless)
     stage.pass(ISOLATED_MS - 10_000)
     sees(stage, server, silent)
-    stage.pass(DATASTORE_SILENT_MS - 5_000)
+    stage.pass(DATASTORE_GAP_MAX_MS - 5_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     sees(stage, server, leaderless)
     expect(stepOf(server)?.kind).toBe('rollback')
@@ -135,7 +135,7 @@ describe('a server whose image on trial cuts it off', () => {
     const late = await cutOff(leaderless)
     late.stage.pass(ISOLATED_MS - 10_000)
     sees(late.stage, late.server, silent)
-    late.stage.pass(DATASTORE_SILENT_MS + 5_000)
+    late.stage.pass(DATASTORE_GAP_MAX_MS + 5_000)
     sees(late.stage, late.server, leaderless)
     late.stage.pass(ISOLATED_MS - 5_000)
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })

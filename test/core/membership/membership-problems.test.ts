@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
-import { HOLDER_SILENT_MS } from '../../../src/core/base/timing.ts'
+import { HOLDER_UNREACHABLE_MS } from '../../../src/core/base/timing.ts'
 import {
   lockLine,
   membershipProblems,
@@ -109,10 +109,12 @@ test('an agent that was told to reboot is missed by its own turn, and only while
   const line = { index: 5, term: 1, cause: 'os-turn', by: null }
   const { wallOffsetMs } = leader.state
   const history = [
-    { ...line, node: agent.id, at: stage.now + wallOffsetMs - HOLDER_SILENT_MS },
+    { ...line, node: agent.id, at: stage.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
     { ...line, node: other.id, at: stage.now + wallOffsetMs },
   ]
-  expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, stage.now)).toBe(HOLDER_SILENT_MS)
+  expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, stage.now)).toBe(
+    HOLDER_UNREACHABLE_MS,
+  )
   const os = {
     ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],

@@ -41,7 +41,7 @@ async function scene() {
     if (facts === undefined) throw new Error('the server has said nothing')
     state.heartbeats.facts.set(server.id, { ...facts, datastore: said })
     state.heartbeats.view.datastore = said
-    state.membership.lookAt = stage.now
+    state.membership.checkAt = stage.now
     stage.tell(leader, { kind: 'timer' })
   }
   return { stage, leader, state, server, other, plan, members, nameOf, view, look }
@@ -81,7 +81,7 @@ describe('a server', () => {
       const settings = { ...plan.settings, replaceAfterMs }
       return deadServers(state, { ...plan, settings }, stage.now).map(({ id }) => id)
     }
-    state.silence.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
+    state.downtime.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
     expect(dead(1_000)).toEqual([])
     state.heartbeats.view.datastore = view({ members: [] })
     expect(dead(1_001)).toEqual([])
@@ -164,7 +164,7 @@ describe('what a leader sees of the servers', () => {
     const { stage, leader, state, server, other, plan, members, nameOf, view } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, replaceAfterMs: 1_000, servers: 1 as const }
-    state.silence.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
+    state.downtime.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
     const seen = (ids: readonly NodeId[]) =>
       members
         .filter(({ name }) => name !== nameOf(server.id))
@@ -223,7 +223,7 @@ describe('what a leader sees of the servers', () => {
     state.heartbeats.facts.set(server.id, { ...facts, datastore: view({ healthy: false }) })
     const isDropped = (seen: DatastoreView['members']): boolean => {
       state.heartbeats.view.datastore = view({ members: seen })
-      state.membership.lookAt = stage.now
+      state.membership.checkAt = stage.now
       stage.tell(leader, { kind: 'timer' })
       return state.membership.droppedSince.has(server.id)
     }

@@ -3,7 +3,7 @@ import { digest } from '../../../src/core/base/ids.ts'
 import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../cast.ts'
-import { orderOf, running, workUntil } from '../k3s-stage.ts'
+import { orderOf, running, work, workUntil } from '../k3s-stage.ts'
 
 const BACKUP = digest('ba'.repeat(32))
 
@@ -61,14 +61,33 @@ describe('a backup that becomes the datastore', () => {
     const seen = new Set<string>()
     const watch = (actor: Actor): object => {
       const { datastore } = planIn(actor).plan
-      const missing = statusIn(stage, actor).restore?.waitsFor.length ?? 0
-      seen.add(`${datastore.epoch > epoch ? datastore.members.length : 'before'}: ${missing}`)
+      const isShown = statusIn(stage, actor).restore !== undefined
+      seen.add(`${datastore.epoch > epoch ? datastore.members.length : 'before'}: ${isShown}`)
       return {}
     }
     expect(restore(stage, holder, watch)).toBe('ok')
     const isOver = (): boolean => stage.actors.every((actor) => statusIn(stage, actor).restore === undefined)
     workUntil(stage, () => isWhole(stage) && isOver(), watch)
-    expect([...seen].filter((line) => !/^(before|3): 0$/.test(line)).sort()).toEqual(['0: 3', '1: 2', '2: 1'])
+    expect([...seen].filter((line) => !/^(before: false|3: )/.test(line)).sort()).toEqual([
+      '0: true',
+      '1: true',
+      '2: true',
+    ])
+  })
+
+  test.each(['server', 'agent'])('is under way until the last %s is ready', async (role) => {
+    const stage = await running({ count: 4 })
+    const holder = leaderOf(stage)
+    const slow = stage.actors.find((actor) => actor !== holder && orderOf(actor).role === role)
+    const isSlow = (actor: Actor): object => (actor === slow ? { ready: false } : {})
+    const awaited = () => statusIn(stage, holder).restore?.waitsFor
+    expect(restore(stage, holder, isSlow)).toBe('ok')
+    workUntil(stage, () => isWhole(stage) && (awaited()?.length ?? 0) <= 1, isSlow)
+    stage.pass(10_000)
+    expect(awaited()).toEqual([slow && orderOf(slow).self.name])
+    work(stage)
+    stage.pass(5_000)
+    expect(awaited()).toBeUndefined()
   })
 
   test('is over without a server that is off', async () => {

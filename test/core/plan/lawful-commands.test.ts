@@ -81,7 +81,7 @@ describe('a command', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
     expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toBe(
-      'the command was not given on a server',
+      'the command is unsigned, and was not run on a server',
     )
     const said = commandStatement(plan.era, CLOSE, AT)
     const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(said) }
@@ -253,7 +253,7 @@ describe('what a person sets', () => {
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
     expect(configured(plan, { k3s: null })).toContain('Kubernetes settings are required with k3s or k0s')
-    expect(configured(plan, { maxNodes: 4 })).toBe('the cluster already has 5 nodes')
+    expect(configured(plan, { maxNodes: 4 })).toBe('max_nodes is too low: the cluster already has 5 nodes')
     expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
       rollout: plan.rollout,
     })
@@ -276,7 +276,7 @@ describe('what a person sets', () => {
   test('waits for what changes the machines already', () => {
     const { plan, settings, image, agent, server: node } = here
     const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
-    expect(obey(settings({}), upgrade)).toBe('a rollout of the distribution is under way')
+    expect(obey(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
     const rotated = plan.members.flatMap(({ id, role }) =>
       role === 'server' ? [{ node: id, sealed: new Uint8Array(4) }] : [],
     )

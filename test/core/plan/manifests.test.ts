@@ -84,7 +84,7 @@ describe('the command for one manifest', () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const stage = await running({ count: 4 }, { ...WITH_SHOP, manifests })
     expect(give(stage, set(BLOG), agentsOf(stage)[0])).toMatchObject({
-      message: 'the command was not given on a server',
+      message: 'the command is unsigned, and was not run on a server',
     })
     expect(give(stage, { verb: 'manifest', name: 'blog', file: null })).toMatchObject({
       message: 'the cluster has no manifest called blog',

@@ -91,7 +91,7 @@ describe('an upgrade of five machines', () => {
     stage.pass(15_000)
     expect([...said].sort()).toEqual([
       'good-1 is on trial, ready: it has to stay healthy, or falls back 10 min after its boot',
-      'has not reported which image it runs; if that lasts, its log says why',
+      'has not reported which image it runs; if this persists, check the machine’s log',
       'has the image, and waits for X',
       'has the image, and waits for X (reboot)',
       'has the image, and waits for the servers',
@@ -400,8 +400,8 @@ describe('who asks first what would become of an upgrade', () => {
     stage.switchOff(server)
     stage.pass(15_000)
     const name = server.claim.name
-    const slotless = '1 of 5 machines have no A/B slots, and are not upgraded'
-    expect(ask(stage).message).toBe(`${slotless}; no server reboots as long as this is not healthy: ${name}`)
+    const slotless = '1 of 5 machines has no A/B slots, and will not be upgraded'
+    expect(ask(stage).message).toBe(`${slotless}; no server reboots until the following are healthy: ${name}`)
     expect(ask(stage, { acceptDowntime: true }).message).toBe(slotless)
   })
 

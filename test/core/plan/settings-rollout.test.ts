@@ -97,7 +97,7 @@ describe('settings of k3s that change', () => {
     ['that skip a minor', { version: 'v1.32.0+k3s1' }, 'skips a minor'],
     ['that go back a minor', { version: 'v1.29.9+k3s1' }, 'is an older minor'],
     ['of another major', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
-    ['that move the datastore', { external: true }, 'cannot be moved'],
+    ['that move the datastore', { external: true }, 'cannot switch between'],
   ])('%s are refused', async (_what, k3s, why) => {
     const { plan, change } = await scene()
     expect(change(plan, k3s)).toContain(why)

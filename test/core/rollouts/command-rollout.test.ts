@@ -121,8 +121,8 @@ describe('a command for all machines', () => {
     const after = statusIn(stage, leaderOf(stage))
     expect(after.rollout).toMatchObject({ state: 'done', command: expect.stringContaining('weekly') })
     expect(after.rollout?.nodes.map(({ state }) => state)).toEqual(['done', 'done', 'done'])
-    const { notices } = clusterEventsOf(told, after, historyOf(leaderOf(stage).state), stage.now)
-    expect(notices.map(({ event }) => event)).toEqual(['rollout.done'])
+    const { events } = clusterEventsOf(told, after, historyOf(leaderOf(stage).state), stage.now)
+    expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
   test('is shown when it is done, also after an upgrade that was aborted', async () => {

@@ -32,11 +32,11 @@ class Watcher {
 
   look(afterMs = 0): ClusterEvent[] {
     this.now += afterMs
-    const { told, notices, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
+    const { told, events, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
     // As it comes back from the disk.
     this.told = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
-    return notices.map((notice) => clusterEventSchema.parse(notice))
+    return events.map((notice) => clusterEventSchema.parse(notice))
   }
 
   events(afterMs = 0): string[] {

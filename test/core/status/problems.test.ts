@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
-import { DISCOVERY_MS, LEADERLESS_MS, SILENT_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/core/base/timing.ts'
 import {
   type Actor,
   amend,
@@ -70,7 +70,7 @@ describe('a problem', () => {
     const leader = leaderOf(stage)
     if (silent === undefined) throw new Error()
     stage.switchOff(silent)
-    stage.pass(SILENT_MS + 2_000)
+    stage.pass(UNREACHABLE_AFTER_MS + 2_000)
     const name = planIn(leader).plan.members.find(({ id }) => id === silent.id)?.name
     expect(problem(stage, leader, `node.silent.${name}`).message).toContain(`${name} (server, 10.86.0.`)
     expect(statusIn(stage, leader).cluster.state).toBe('degraded')
@@ -87,7 +87,7 @@ describe('a problem', () => {
     for (const actor of stage.actors) stage.switchOff(actor)
     stage.switchOn(restarted)
     expect(codes(stage, restarted).filter((code) => code.startsWith('node.silent'))).toEqual([])
-    stage.pass(SILENT_MS)
+    stage.pass(UNREACHABLE_AFTER_MS)
     expect(codes(stage, restarted)).toContain('leader.none')
   })
 
@@ -150,7 +150,7 @@ describe('a problem', () => {
     stage.switchOn(stage.actor(1))
     stage.pass(DISCOVERY_MS + 10_000)
     const { hint } = problem(stage, stage.actor(0), 'founding.unanswered')
-    expect(hint).toContain('TCP passes in both directions')
+    expect(hint).toContain('allow TCP in both directions')
   })
 
   test('of a cluster in sight that gives no genesis is told, and goes when it does', async () => {

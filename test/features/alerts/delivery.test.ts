@@ -114,6 +114,24 @@ const hasLooked = (notices: EventDelivery, cluster: Cluster, name: string): Prom
   })
 
 describe('the receiver', () => {
+  it.each([
+    'backup.too-old',
+    'backup.not-copied.s3://shop',
+    ...['not-copied', 'not-off-site', 'damaged'].map((kind) => `volume.${kind}.shop/till`),
+  ])('gets an alert for the backup warning %s, and another when it is resolved', async (code) => {
+    const cluster = new Cluster()
+    await hasLooked(start(cluster), cluster, 'rack-1')
+    const { status } = cluster
+    const since = new Date(Date.now() - 3_600_000).toISOString()
+    const last = () => JSON.parse(told.at(-1)?.body ?? '{}')
+    cluster.status = { ...status, problems: [{ code, severity: 'warning', since, message: code, hint: '' }] }
+    await eventually(() =>
+      expect(last()).toMatchObject({ event: 'problem.appeared', message: expect.stringContaining(code) }),
+    )
+    cluster.status = status
+    await eventually(() => expect(last()).toMatchObject({ event: 'problem.gone' }))
+  })
+
   it('is told later events after a bug in the making of one', async () => {
     const cluster = new Cluster()
     const { status } = cluster

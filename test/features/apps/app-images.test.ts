@@ -102,9 +102,9 @@ it('a dry run changes nothing', async () => {
 })
 
 it.each([
-  ['which the manifest does not name', 'shop:3', () => saved(['shop:2'])],
+  ['which the manifest does not reference', 'shop:3', () => saved(['shop:2'])],
   ['would still pull', 'shop', () => saved(['shop:latest'])],
-  ['is built for arm64, and the machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
+  ['is built for arm64, but the cluster’s machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
   ['has an image without a name', 'shop:2', () => saved(null)],
   ['has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
   ['is not an image archive', 'shop:2', async () => (await saved(['shop:2'])).subarray(0, 1_550)],

@@ -157,7 +157,7 @@ describe('muster app apply', () => {
   it('does not replace another project’s install.yaml, even with --yes', async () => {
     lab().daemon.appsNow = [appWith('install', [stock])]
     const { code, stderr } = await app(['apply', fileWith('install.yaml', HOURS), '--yes'])
-    expect([code, stderr]).toEqual([2, expect.stringContaining('choose another --name')])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('choose a different --name')])
   })
 
   it('does not make a second app of a renamed file', async () => {

@@ -167,7 +167,7 @@ describe('a reason shows no value of a Secret', () => {
 
 it('a reason about a Secret keeps its words', () => {
   const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
-  expect(shownReason(said, { objects: [], fault: null })).toBe('Secret shop/db-password, illegal base64')
+  expect(shownReason(said, { objects: [], parseError: null })).toBe('Secret shop/db-password, illegal base64')
 })
 
 it.for([

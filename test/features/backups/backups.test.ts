@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
-import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { nodeId } from '../../../src/core/base/ids.ts'
+import { CLUSTER } from '../../../sim/ordinary.ts'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import { type Manifest, plainKubernetes, withManifests } from '../../../src/core/kubernetes/settings.ts'
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
@@ -30,16 +31,29 @@ function ground(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = temporary(),
-  { isNew = false, isOwnDatastore = true, shop = 'the shop' } = {},
+  { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
 ): Ground {
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
   const adopted: string[] = []
   const withheld = new Set<string>()
   writeFileSync(join(directory, 'shop.yaml'), shop)
+  const settings = {
+    ...CLUSTER,
+    distribution: kind,
+    k3s: kind === 'etcd' ? null : withManifests(plainKubernetes(), shopOf(shop)),
+  }
   const backups = startBackups({
     directory: join(directory, 'backups'),
-    settings: { schedule: null, usesDefault: false, keep: 2, folder: null, s3: null, ...changes },
+    settings: {
+      schedule: null,
+      usesDefault: false,
+      isDrill: false,
+      keep: 2,
+      folder: null,
+      s3: null,
+      ...changes,
+    },
     origin: { caFile: null, env: {} },
     distribution: {
       save: async (into) => {
@@ -49,11 +63,15 @@ function ground(
       checkBackup: async ({ path }) => void checked.push(path),
     },
     content: {
-      find: async () => join(directory, 'shop.yaml'),
+      find: async (sha256) => (sha256 === sumOf(shop) ? join(directory, 'shop.yaml') : null),
+      ensure: async ({ sha256 }) => {
+        writeFileSync(join(directory, sha256), images.find((text) => sumOf(text) === sha256) ?? '')
+        return join(directory, sha256)
+      },
       withhold: (sha256) => void withheld.add(sha256),
       adoptLocal: async (path) => {
         const text = readFileSync(path, 'utf8')
-        expect(withheld, 'agents must never get it').toContain(sumOf(text))
+        if (!text.startsWith('image:')) expect(withheld, 'agents must never get it').toContain(sumOf(text))
         adopted.push(text)
         return { sha256: sumOf(text), size: text.length, url: null, name: 'shop' }
       },
@@ -62,11 +80,22 @@ function ground(
     clock: SYSTEM_CLOCK,
     isNew,
     cluster: () => ({
-      id: GENESIS,
+      id,
       network: 'shop-12',
       kind,
       self: SELF,
-      kubernetes: kind === 'etcd' ? null : withManifests(plainKubernetes(), shopOf(shop)),
+      setup: {
+        settings,
+        configured: settings,
+        archives: images.map((text) => ({
+          app: 'shop',
+          sha256: sumOf(text),
+          size: 1,
+          images: [text],
+          architectures: ['amd64'],
+        })),
+      },
+      lastRestore: null,
       isReady: true,
       isRestoring: false,
       isOwnDatastore,
@@ -246,3 +275,72 @@ describe('a person', () => {
     expect(none?.message).toContain('there is no backup of the datastore')
   })
 })
+
+describe('uploaded images', () => {
+  const OTHER = digest('cd'.repeat(32))
+  const storedIn = (folder: string) =>
+    globSync(`${folder}/images/*/*.backup`)
+      .sort()
+      .map((path) => readFileSync(path, 'latin1'))
+
+  async function savedWithImage() {
+    const [folder, images] = [temporary(), ['image:1']]
+    const { backups } = ground({ folder }, 'k3s', temporary(), { images })
+    expect((await backups.save('a')).missing).toEqual([])
+    return { folder, images, backups }
+  }
+
+  it('are stored once, for as long as a backup needs them', async () => {
+    const { folder, images, backups } = await savedWithImage()
+    const stored = storedIn(folder)
+    await backups.save('b')
+    expect(storedIn(folder)).toEqual([stored[0]])
+    images[0] = 'image:2'
+    await backups.save('c')
+    expect(storedIn(folder)).toHaveLength(2)
+    await backups.save('d')
+    expect(storedIn(folder)).toHaveLength(1)
+    expect(storedIn(folder)).not.toEqual(stored)
+  })
+
+  it('come back on request in another cluster, whose retention spares them and their backup', async () => {
+    const { folder } = await savedWithImage()
+    const { backups, adopted } = ground({ folder }, 'k3s', temporary(), { id: OTHER })
+    for (const name of ['x', 'y', 'z']) await backups.save(name)
+    expect((await backups.open('a', null)).takeover?.remarks).toEqual([
+      expect.stringContaining('images of shop'),
+    ])
+    expect(adopted).toEqual([])
+    expect((await backups.openWithImages('a', null)).lostImages).toEqual([])
+    expect(adopted).toEqual(['image:1'])
+  })
+
+  it('are found beside a backup file, and are reported if they are damaged', async () => {
+    const { folder } = await savedWithImage()
+    const open = () => ground().backups.openWithImages(join(folder, 'a.backup'), null)
+    expect((await open()).lostImages).toEqual([])
+    for (const path of globSync(`${folder}/images/*/*.backup`)) writeFileSync(path, 'x', { flag: 'a' })
+    expect((await open()).lostImages).toMatchObject([
+      { name: 'image:1', why: expect.stringContaining('damaged') },
+    ])
+  })
+
+  it('are read in a drill, which writes nothing to the folder', async () => {
+    const { folder, images } = await savedWithImage()
+    const before = globSync(`${folder}/**`)
+    const { backups, adopted } = ground({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
+    await backups.openWithImages('a', null)
+    await backups.save('trial')
+    expect([adopted, globSync(`${folder}/**`)]).toEqual([images, before])
+  })
+})
+
+it.each(['3613af61', 'with-settings', 'level-16'])(
+  'the older backup %s opens for a recovery',
+  async (name) => {
+    const { backups, checked } = ground()
+    const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)
+    expect(await backups.openWithImages(path, null)).toMatchObject({ setup: null, lostImages: [] })
+    expect(checked).toHaveLength(1)
+  },
+)

@@ -49,7 +49,7 @@ describe('snapshot', () => {
     const { code, stderr } = await run(at('save'))
     expect(code).toBe(1)
     expect(stderr).toMatch(/first: 2\.1 MB.*; on rack-1, .*; not on \/mnt\/usb: it is full/)
-    expect(stderr).toContain('make room there; then muster copies the backup there by itself')
+    expect(stderr).toContain('make room there; muster then copies the backup automatically')
     expect(documentOf(await run(at('save', '--json')))).toMatchObject({
       error: { code: 'MUSTER_E_REFUSED' },
       backup: { name: 'first' },
@@ -85,7 +85,7 @@ describe('snapshot', () => {
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
     expect(declined.stderr).toMatch(
-      /by the backup first: etcd 3\.4\.23 of rack-1 in shop-12, 2 h ago.*What was written to it since is lost/,
+      /by the backup first: etcd 3\.4\.23 of rack-1 in shop-12, 2 h ago.*All changes since that backup will be lost/,
     )
     expect(lab().daemon.orders).toEqual([])
     expect((await run(at('restore', 'first', '--why', 'fire', '--yes'))).code).toBe(0)

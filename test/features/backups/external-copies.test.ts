@@ -21,11 +21,17 @@ async function ground(names: readonly string[], keep = 8) {
     await local.put(backup, path)
     backups.push(backup)
   }
-  const outside = new ExternalCopies([place], local, keep, {
-    clock: SYSTEM_CLOCK,
-    log: () => undefined,
-    count: () => undefined,
-  })
+  const outside = new ExternalCopies(
+    [place],
+    local,
+    { put: async () => undefined, prune: async () => undefined },
+    keep,
+    {
+      clock: SYSTEM_CLOCK,
+      log: () => undefined,
+      count: () => undefined,
+    },
+  )
   const told = () => backupProblems(null, null, outside.lacking)
   const there = async () => (await place.list()).map(({ about }) => about.name).sort()
   return { directory, place, backups, outside, told, there }

@@ -35,7 +35,7 @@ describe('an S3 address', () => {
     writeFileSync(keys, S3_CREDENTIALS)
     const address = `http://127.0.0.1:${port}/backups`
     await expect(placeAt(address, keys, 'elsewhere').list()).rejects.toMatchObject({
-      hint: expect.stringMatching(/^write the bucket’s region: backups.s3_region/),
+      hint: expect.stringMatching(/^set the bucket’s region in backups.s3_region/),
     })
     await expect(placeAt(`${address}-old`, keys).list()).rejects.toMatchObject({
       message: expect.stringMatching(/404, NoSuchBucket/),

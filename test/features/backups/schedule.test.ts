@@ -2,10 +2,10 @@ import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import {
   BACKUP_LATE_MS,
-  BACKUP_TURN_MS,
+  BACKUP_WINDOW_MS,
   type BackupSeen,
   dueSince,
-  isOwnTurn,
+  isOwnWindow,
   lastDue,
   outdatedBackups,
   overdueMs,
@@ -44,16 +44,18 @@ describe('a schedule', () => {
   it('gives each server its turn, one after the other, and another one the first each day', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
     const turnsOn = (due: number, since: number, afterMs: number): string[] =>
-      servers.filter((self) => isOwnTurn(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs))
+      servers.filter((self) =>
+        isOwnWindow(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs),
+      )
     const days = ['18T03:00', '19T03:00', '20T03:00'].map(at)
     const first = days.map((due) => turnsOn(due, 0, 0))
     expect(first.map(({ length }) => length)).toEqual([1, 1, 1])
     expect(new Set(first.flat()).size).toBe(3)
-    expect(turnsOn(at('20T03:00'), 0, BACKUP_TURN_MS)).toHaveLength(2)
-    expect(turnsOn(at('20T03:00'), 0, 2 * BACKUP_TURN_MS)).toHaveLength(3)
+    expect(turnsOn(at('20T03:00'), 0, BACKUP_WINDOW_MS)).toHaveLength(2)
+    expect(turnsOn(at('20T03:00'), 0, 2 * BACKUP_WINDOW_MS)).toHaveLength(3)
     // All have just started, long after it was due.
     expect(turnsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
-    expect(isOwnTurn(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
+    expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 
   it('is late only after every server had its turn, and says by how much', () => {

@@ -69,6 +69,13 @@ describe('the page', () => {
       problems: [
         { code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' },
         { code: 'app.refused.shop', severity: 'error', since: '', message: 'invalid: hunter2', hint: '' },
+        {
+          code: 'volume.failed.shop/till',
+          severity: 'warning',
+          since: '',
+          message: 'hunter2',
+          hint: 'hunter2',
+        },
       ],
     }
     open(port, ['127.0.0.1'], view)
@@ -117,7 +124,7 @@ describe('the page', () => {
     await eventually(() =>
       expect(page.problems()).toMatchObject([{ code: 'page.address', severity: 'warning' }]),
     )
-    expect(page.problems()[0]?.message).toMatch(/another program listens there/)
+    expect(page.problems()[0]?.message).toMatch(/the port is already in use/)
     other.close()
     await opened('127.0.0.1', port)
     expect(page.problems()).toEqual([])

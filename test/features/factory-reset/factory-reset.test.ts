@@ -69,8 +69,8 @@ async function ordered(files: readonly string[]): Promise<void> {
   const reset = await start(files)
   await reset.prepare(MARK)
   removedWith = MARK
-  await reset.look()
-  await reset.look()
+  await reset.reconcileOnce()
+  await reset.reconcileOnce()
 }
 
 async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null> {
@@ -83,7 +83,7 @@ describe('a machine that was prepared for a factory reset', () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = why
-    await reset.look()
+    await reset.reconcileOnce()
     expect([done, inOem()]).toEqual([[], ['muster-cluster']])
   })
 
@@ -91,21 +91,21 @@ describe('a machine that was prepared for a factory reset', () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
-    await reset.look()
+    await reset.reconcileOnce()
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
   it('leaves the order and reboots once it has left for this reset, also after a restart', async () => {
     await (await start(OWN)).prepare(MARK)
     removedWith = MARK
-    await (await start([], 'second boot')).look()
+    await (await start([], 'second boot')).reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
   it('takes the order back if it has booted without being erased, and does not reboot again', async () => {
     await ordered(OWN)
     const reset = await start([], 'second boot')
-    await reset.look()
+    await reset.reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['muster-cluster']])
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
@@ -116,7 +116,7 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
     rmSync(join(stateDirectory(), 'factory-reset'))
     expect(await tokenOfNewMachine()).not.toBeNull()
-    await (await start([], 'second boot')).look()
+    await (await start([], 'second boot')).reconcileOnce()
     expect(inOem()).toEqual(['muster-cluster'])
   })
 

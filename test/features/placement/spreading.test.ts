@@ -99,13 +99,13 @@ it.each<[string, Lists, string]>([
   [
     'a host path',
     { pods: pair('shop', { spec: { volumes: [{ name: 'v', hostPath: {} }] } }) },
-    'moves no pod',
+    'does not move',
   ],
-  ['its own toleration', { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) }, 'moves no pod'],
+  ['its own toleration', { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) }, 'does not move'],
   [
     'a StatefulSet',
     { deployments: [], statefulsets: [workload('shop', 2)], pods: pair('shop', { kind: 'StatefulSet' }) },
-    'moves no pod',
+    'does not move',
   ],
   ['a node selector', { deployments: [selecting] }, 'no other machine'],
   [

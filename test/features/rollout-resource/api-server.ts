@@ -1,4 +1,4 @@
-/** The doubles' Kubernetes API over real TLS, with a datastore in memory. */
+/** The fakes' Kubernetes API over real TLS, with a datastore in memory. */
 import './as-fake.ts'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:https'

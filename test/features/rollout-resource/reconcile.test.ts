@@ -169,7 +169,7 @@ describe('a new resource', () => {
     })
     expect(stage.status.order).toBeUndefined()
     stage.see(rolloutOf(3, { kind: 'distribution' }))
-    expect(stage.settle().status.message).toContain('rollout of Kubernetes')
+    expect(stage.settle().status.message).toContain('Kubernetes rollout')
     stage.see(rolloutOf(3, { kind: 'distribution', state: 'done' }))
     expect(stage.settle().next?.kind).toBe('order')
   })
@@ -213,7 +213,7 @@ describe('a new resource', () => {
     ['a deadline of a second', { healthDeadline: '1s' }, /healthDeadline/],
     ['hours that never come', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
     ['two container images', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
-    ['a signature too many', { signatures: ['a', 'b'] }, /one for each/],
+    ['a signature too many', { signatures: ['a', 'b'] }, /one signature per image/],
   ])('with %s is refused in words', (_, spec, words) => {
     const { status, next } = new Stage(spec).settle()
     expect(next).toBeNull()

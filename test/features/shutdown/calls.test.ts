@@ -24,7 +24,7 @@ test('the first call asks for the member’s time, and the second follows at onc
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
   expect(orderFor(callee, GOING)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
   const told = afterCall(callee, REPORT, 2_000).callee
-  expect(told).toMatchObject({ answer: 'given', said: REPORT })
+  expect(told).toMatchObject({ answer: 'given', reported: REPORT })
   expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
 })
 

@@ -1,4 +1,4 @@
-/** PATH has only doubles, so nothing here can reach this computer's own programs. */
+/** PATH has only fakes, so nothing here can reach this computer's own programs. */
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

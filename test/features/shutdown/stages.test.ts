@@ -11,18 +11,18 @@ import {
 } from '../../../src/features/shutdown/core/stages.ts'
 import { GOING } from '../../core/shutdown/fixtures.ts'
 
-const said = (stage: ShutdownStage | null, more = {}) => ({
-  said: { stage, isServing: true, stays: null, ...more },
+const reported = (stage: ShutdownStage | null, more = {}) => ({
+  reported: { stage, isServing: true, stays: null, ...more },
 })
 const server = (changes: Partial<ShutdownPeer> = {}): ShutdownPeer => ({
   ...{ id: 'a', name: 'a', role: 'server', alive: true, answer: 'given' },
-  ...said('announce'),
+  ...reported('announce'),
   ...changes,
 })
 const agent = (changes: Partial<ShutdownPeer> = {}) => server({ role: 'agent', ...changes })
-const UNTOLD = { answer: 'awaited', said: null } as const
+const UNTOLD = { answer: 'awaited', reported: null } as const
 const GONE = { answer: 'none', alive: false } as const
-const STAYS = said(null, { stays: 'Access denied' })
+const STAYS = reported(null, { stays: 'Access denied' })
 
 const viewOf = (peers: ShutdownPeer[], changes: Partial<ShutdownView> = {}): ShutdownView => ({
   self: { id: 'm', role: 'server', isServing: true },
@@ -39,7 +39,7 @@ test.each<[string, Partial<ShutdownPeer>]>([
   ['going', { answer: 'none' }],
   ['going', { alive: false }],
   ['off', GONE],
-  ['silent', { ...GONE, said: null }],
+  ['silent', { ...GONE, reported: null }],
   ['stays', STAYS],
 ])('a member is %s with %j', (state, changes) => {
   expect(stateOfPeer(server(changes))).toBe(state)
@@ -61,7 +61,7 @@ describe('a server', () => {
   test.each<[ShutdownStage, ShutdownStage, ShutdownPeer]>([
     ['announce', 'apps', server()],
     ['agents', 'backup', server()],
-    ['servers', 'off', server(said('servers'))],
+    ['servers', 'off', server(reported('servers'))],
   ])('goes from %s to %s without waiting for machines that are gone or stay on', (stage, next, peer) => {
     expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
   })
@@ -101,7 +101,7 @@ test('an agent powers off in its stage, or when the apps’ time is over', () =>
 
 describe('the work is done', () => {
   test('by the first server that answers, has the order, and serves', () => {
-    const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, said('apps', { isServing: false })]
+    const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
     expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
     expect(isWorker(viewOf([server()]))).toBe(false)
     expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)

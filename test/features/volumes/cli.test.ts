@@ -57,7 +57,7 @@ it('list calls a live copy so, and names what is not saved', async () => {
 
 it('restore says first how old the backup is, and then takes the very one that was agreed to', async () => {
   expect((await muster('volume restore shop/till', 'n\n')).stderr).toMatch(
-    /^The backup is \d+ days old.*\nIt is a live copy/,
+    /^The backup is \d+ days old.*\nThe backup is a live copy/,
   )
   expect([
     (await muster('volume restore shop/till')).code,

@@ -5,7 +5,7 @@ import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 
 it.each([
   [2, ['skew', 'full', 'bucket']],
-  [1, FAULTS],
+  [3, FAULTS],
 ] as const)('the volume jobs keep rules 18 to 21 in seed %d with the faults %j', async (seed, faults) => {
   const scenario = new Scenario(seed, faults)
   expect(await scenario.run()).toBeNull()

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
+import { KeyedRateLimits, RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
 
 describe('a token bucket', () => {
   it('never lets more pass than its burst and what filled in since', () => {
@@ -44,4 +44,10 @@ describe('the rate-limit key of a client', () => {
   it('is the same for all whose address is unknown', () => {
     expect(rateLimitKey('')).toBe('')
   })
+})
+
+it('limits a busy sender after thousands of other senders have filled the table', () => {
+  const limits = new KeyedRateLimits(1, 2)
+  for (let sender = 0; sender < 5_000; sender += 1) limits.take(String(sender), 0)
+  expect([1, 2, 3].map(() => limits.take('busy', 0))).toEqual([true, true, false])
 })

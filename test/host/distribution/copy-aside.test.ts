@@ -20,7 +20,7 @@ it('takes no room from a disk that has too little for it, and says what is neede
   ])
   const { said, left } = JSON.parse(stdout)
   expect(said).toMatch(
-    /^no space left for the datastore: muster first copies .*etcd, which needs 197 MiB, but only 3 MiB/,
+    /^no space left for the datastore: muster must first make a safety copy of .*etcd, which needs 197 MiB, but only 3 MiB/,
   )
   expect(left).toEqual(['etcd'])
   expect(readdirSync(directory)).toEqual([])

@@ -17,6 +17,7 @@ import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/ap
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
 
+const noVolumes = async () => []
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
 
 /** Has these objects, by the end of their paths, and notes the changes. */
@@ -89,7 +90,7 @@ describe('giving a machine up', () => {
     ['rack-1_5c2f', null, false],
   ])('frees a lease of %s for the host name %s: %s', async (holder, hostName, isFreed) => {
     const api = kubernetes(heldBy(holder))
-    await markAsFailed(api, { ...machine, hostName }, false)
+    await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
     expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
   })
 
@@ -103,7 +104,7 @@ describe('giving a machine up', () => {
 
   it('is not repeated against a kubelet that has reported since', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
-    await markAsFailed(api, machine, true)
+    await markAsFailed(api, machine, true, noVolumes)
     expect(api.changes).toEqual([])
   })
 
@@ -145,7 +146,7 @@ describe('giving a machine up', () => {
       [ALONE, []],
     ] as const) {
       const api = kubernetes({ ...serving(pod, { r }), pod })
-      await markAsFailed(api, machine, false)
+      await markAsFailed(api, machine, false, noVolumes)
       expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
     }
   })
@@ -162,7 +163,7 @@ describe('giving a machine up', () => {
     ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
   ])('%s', async (_, kind, services, changes) => {
     const api = kubernetes(serving(podOf(kind), services))
-    await markAsFailed(api, machine, false)
+    await markAsFailed(api, machine, false, noVolumes)
     expect(api.changes.toSorted()).toEqual(['PATCH rack-1', ...changes].sort())
   })
 
@@ -171,7 +172,7 @@ describe('giving a machine up', () => {
     ['anew, although it has the taint of an earlier loss', '8', false],
   ])('is done %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
-    await markAsFailed(api, machine, isAgain)
+    await markAsFailed(api, machine, isAgain, noVolumes)
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
@@ -186,7 +187,7 @@ describe('giving a machine up', () => {
     })
     const patchOf = async (status: string): Promise<unknown> => {
       const api = kubernetes(serving({ ...podOf('Job'), ...ready(status) }, {}))
-      await markAsFailed(api, machine, false)
+      await markAsFailed(api, machine, false, noVolumes)
       return api.bodies['pod/status']
     }
     expect(await patchOf('True')).toMatchObject(ready('False'))
@@ -198,7 +199,7 @@ describe('giving a machine up', () => {
     'takes all other steps if %s is refused, and fails so that it is tried again',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
-      await expect(markAsFailed(api, machine, false)).rejects.toThrow('webhook')
+      await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
       expect(api.changes.toSorted()).toEqual(STEPS.filter((step) => step !== refused))
     },
   )

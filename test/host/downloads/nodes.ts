@@ -145,7 +145,7 @@ export function makeNodes(): Nodes {
       await serveFiles(peer.network.streams, {
         protocol: FILE_PROTOCOL,
         pace: new ByteRateLimit(null),
-        look: async ({ file }) => ({ ...said, given: file === artefact ? given : null }),
+        fileStatus: async ({ file }) => ({ ...said, given: file === artefact ? given : null }),
         mayHave: () => true,
         onBreach: () => undefined,
       })

@@ -49,6 +49,6 @@ it.each([
   const asked = runOrThrow(shell, 'sh', ['-c', `echo '${said}' >&2; exit 1`])
   await expect(asked).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_SOURCE',
-    hint: expect.stringMatching(/log in .* mirror/),
+    hint: expect.stringMatching(/registry credentials .* mirror/),
   })
 })

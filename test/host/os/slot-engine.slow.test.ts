@@ -44,8 +44,8 @@ class ExecMachine implements TestMachine {
   constructor() {
     const slots = { A: { digest: null, version: 'v1' }, B: { digest: null, version: 'v0' } }
     writeFileSync(this.#state, JSON.stringify({ booted: 'A', next: 'A', once: null, failed: null, slots }))
-    const double = join(import.meta.dirname, 'engines/exec-fake.ts')
-    writeFileSync(this.program, `#!/bin/sh\nexec '${process.execPath}' '${double}' '${this.#state}' "$@"\n`)
+    const fake = join(import.meta.dirname, 'engines/exec-fake.ts')
+    writeFileSync(this.program, `#!/bin/sh\nexec '${process.execPath}' '${fake}' '${this.#state}' "$@"\n`)
     chmodSync(this.program, 0o755)
   }
 

@@ -12,28 +12,25 @@ import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } fro
 import { KairosUkiFake } from './engines/kairos-uki.ts'
 import { slotContract, type TestMachine } from './slot-engine.ts'
 
-const doubles: readonly (readonly [
-  string,
-  () => TestMachine,
-  Parameters<typeof slotContract>[0]['death'],
-])[] = [
-  ['rauc, installing without arming', () => new RaucFake(false), 'died'],
-  ['rauc, as it comes', () => new RaucFake(true), 'died'],
-  ['ostree', () => new OstreeFake(), null],
-  ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
-  ['atomic host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
-  ['bootc with greenboot', () => new BootcFake(), 'died'],
-  ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
-  ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
-  ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
-  ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
-  ['kairos-agent with images for UEFI', () => new KairosUkiFake(), 'died'],
-  ['Talos', () => new TalosFake(), 'unknown'],
-  ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
-  ['RancherOS', () => new RosFake(), null],
-  ['k3OS', () => new K3osFake(), null],
-]
-for (const [name, machine, death] of doubles) slotContract({ name, death, machine: async () => machine() })
+const fakes: readonly (readonly [string, () => TestMachine, Parameters<typeof slotContract>[0]['death']])[] =
+  [
+    ['rauc, installing without arming', () => new RaucFake(false), 'died'],
+    ['rauc, as it comes', () => new RaucFake(true), 'died'],
+    ['ostree', () => new OstreeFake(), null],
+    ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
+    ['atomic host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
+    ['bootc with greenboot', () => new BootcFake(), 'died'],
+    ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
+    ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
+    ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
+    ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
+    ['kairos-agent with images for UEFI', () => new KairosUkiFake(), 'died'],
+    ['Talos', () => new TalosFake(), 'unknown'],
+    ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
+    ['RancherOS', () => new RosFake(), null],
+    ['k3OS', () => new K3osFake(), null],
+  ]
+for (const [name, machine, death] of fakes) slotContract({ name, death, machine: async () => machine() })
 
 it('k3OS is believed only for its link: an upgrade that could not write ends well', async () => {
   const machine = new K3osFake()
@@ -42,7 +39,7 @@ it('k3OS is believed only for its link: an upgrade that could not write ends wel
     const engine = await machine.engine()
     await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_ADAPTER',
-      message: expect.stringMatching(/v1 would boot next, not v2/),
+      message: expect.stringMatching(/next boot is set to v1 instead of v2/),
     })
     expect((await engine.status()).staged).toBeNull()
   } finally {

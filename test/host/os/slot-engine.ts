@@ -1,5 +1,5 @@
 /**
- * The contract of all engines (src/host/os/slot-engine.ts), on a machine of each kind: a double by the
+ * The contract of all engines (src/host/os/slot-engine.ts), on a machine of each kind: a fake by the
  * system's documentation, files with a simulated boot loader, or the real thing.
  */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'

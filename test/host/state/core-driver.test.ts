@@ -91,7 +91,7 @@ class Notes implements CoreHost {
     this.saved.push(durable)
     this.done.push('saved')
   }
-  async saveFounderLevels(): Promise<void> {
+  async saveBootstrapLevels(): Promise<void> {
     await this.disk()
     this.done.push('saved founder levels')
   }
@@ -113,7 +113,7 @@ class Notes implements CoreHost {
   orderGuardedCommand = (): void => undefined
   watchGuardedCommand = (): void => undefined
   keepSigns = (): void => undefined
-  keepSilence = (): void => undefined
+  saveDowntime = (): void => undefined
   shun = (): void => undefined
   problems: CoreHost['problems'] = () => []
   readonly logged: string[] = []

@@ -193,7 +193,7 @@ describe('what b34da5e0 left beside the state', () => {
   it('is what was done for a rollout', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
-      turn: { kind: 'up', attempt: 9 },
+      state: { kind: 'up', attempt: 9 },
     })
     expect(await lastArmed(join(server, 'os/slots.json'))).toBe('b')
     const kept: string[] = []
@@ -245,9 +245,7 @@ describe('the data that ff7c959e stored', () => {
   })
 
   it('has the peers, and how k3s was started', async () => {
-    expect(await readRememberedPeers(at('node-2'))).toMatchObject([
-      { addresses: ['/ip4/10.77.0.1/tcp/7946'] },
-    ])
+    expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
   })

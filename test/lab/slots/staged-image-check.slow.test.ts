@@ -91,7 +91,7 @@ it('an image whose muster runs passes, as a directory and as a file, and nothing
 })
 
 it.each<[string, string | null, boolean, RegExp]>([
-  ['has no muster', null, true, /does not contain muster: install that below \/usr/],
+  ['has no muster', null, true, /does not contain muster: install muster under \/usr/],
   ['starts no muster', 'true', false, /nothing in it starts muster: run `systemctl enable muster`/],
   ['has a muster that ends', 'echo "no GLIBC_2.38" >&2; exit 1', true, /does not start: .*\(no GLIBC_2.38\)/],
 ])('an image that %s is refused, with the cure', async (_, script, isStarted, why) => {

@@ -53,7 +53,7 @@ it.each([
     'an initrd that mounts no slots',
     without(HOOK),
     NOTHING,
-    /its initrd does not mount slots/,
+    /its initrd lacks muster’s script for mounting A\/B slots/,
     /config\/debian\/Dockerfile/,
   ],
   ['no muster', without('usr/bin/muster'), NOTHING, /it does not contain muster/, /below \/usr/],
@@ -61,10 +61,10 @@ it.each([
     'muster where the machine’s own partition will be',
     [...without('usr/bin/muster'), 'usr/local/bin/muster'],
     NOTHING,
-    /muster in \/usr\/local\/bin, where .* hides it/,
+    /muster is installed in \/usr\/local\/bin, which .* hides/,
     /below \/usr/,
   ],
-  ['no service', without(SERVICE), NOTHING, /nothing in it starts muster/, /systemctl enable muster/],
+  ['no service', without(SERVICE), NOTHING, /the muster service is not enabled/, /systemctl enable muster/],
   [
     'keys of one machine',
     [...DEBIAN, 'var/lib/muster/identity'],
@@ -77,14 +77,14 @@ it.each([
     'no k0s',
     DEBIAN,
     { ...K3S, program: { name: 'k0s', path: null } },
-    /it has no k0s .* names no download/,
+    /it has no k0s .* specifies no download/,
     /\/usr\/bin/,
   ],
   [
     'k3s where the machine’s own partition will be',
     [...DEBIAN, 'usr/local/bin/k3s'],
     { ...K3S, program: { name: 'k3s', path: '/usr/local/bin/k3s' } },
-    /\/usr\/local\/bin\/k3s, where .* hides/,
+    /\/usr\/local\/bin\/k3s, but .* is mounted over/,
     /remove distribution\.bin from/,
   ],
 ] as const)('refuses %s', async (_, files, wanted, message, hint) => {
@@ -107,7 +107,7 @@ it('refuses a Kairos whose own provider would act on the configuration, beside w
 
 it('takes a system without k3s, and says that its machines must download that', async () => {
   expect(await checkSystemRequirements(await imageOf(DEBIAN), K3S)).toEqual([
-    expect.stringMatching(/has no k3s .* need the internet or a bundle/),
+    expect.stringMatching(/has no k3s .* need internet access or an offline bundle/),
   ])
 })
 
@@ -122,7 +122,7 @@ it('refuses a k3s for another processor', async () => {
 
 it.each([
   ['', DEBIAN, /build accounts and settings into the image$/],
-  [', cloud-init neither', [...DEBIAN, 'usr/bin/cloud-init'], /cloud-init does not read \/oem; .*nocloud/],
+  [', cloud-init neither', [...DEBIAN, 'usr/bin/cloud-init'], /cloud-init does not read \/oem, .*nocloud/],
 ] as const)('says which settings nobody in the system reads%s', async (_, files, how) => {
   const [said] = await checkSystemRequirements(await imageOf(files), {
     ...NOTHING,
@@ -145,6 +145,8 @@ it('refuses a configuration whose files machines would not find', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
   const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
   expect(await naming('/etc/muster/password')).toEqual([])
-  await expect(naming('/etc/muster/ca.pem')).rejects.toThrow(/names \/etc\/muster\/ca\.pem, .* not find/)
+  await expect(naming('/etc/muster/ca.pem')).rejects.toThrow(
+    /refers to \/etc\/muster\/ca\.pem, .* would be missing/,
+  )
   await expect(naming('/usr/local/password')).rejects.toThrow(/\/usr\/local\/password/)
 })

@@ -55,7 +55,7 @@ it.each([
 ])('firmware is offered shim, or the person hears why not: %s', async (_, files, isDhcp, why) => {
   const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
   const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
-  const offer = await writeBootPrograms(tftp, installer, { card: CARD, isDhcp, isUnsigned: false })
+  const offer = await writeBootPrograms(tftp, installer, { nic: CARD, isDhcp, isUnsigned: false })
   const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
   expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
   expect(offered.equals(program('shim'))).toBe(why === null)

@@ -80,8 +80,8 @@ it.each([
 })
 
 it('no machine gets the address that the servers will share, or one that an earlier run gave out', () => {
-  const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
-  const options = { card, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
+  const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
+  const options = { nic, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
   const args = dnsmasqArguments({ ...options, leases: '/srv/shop.img.leases' })
   expect(args).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
   expect(args).toContain('--dhcp-leasefile=/srv/shop.img.leases')
@@ -90,11 +90,11 @@ it('no machine gets the address that the servers will share, or one that an earl
 it.each([
   ['192.0.2.10', null],
   ['2001:db8::10', null],
-  ['192.0.2.1', expect.stringContaining('is this computer’s own (eth0)')],
+  ['192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
 ])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
-  const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
-  expect(sharedAddressWarning(shared, card)).toEqual(remark)
+  const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
+  expect(sharedAddressWarning(shared, nic)).toEqual(remark)
 })
 
 describe('a machine is followed', () => {
@@ -132,7 +132,7 @@ describe('a machine is followed', () => {
     machines.reported({ ...report, state: 'writing', text: '42' }, 3)
     machines.reported({ ...report, state: 'installed', text: 'Installed.' }, 4)
     machines.reported({ ...report, state: 'sings', text: 'la' }, 5)
-    machines.look(1e9)
+    machines.expire(1e9)
     expect(said).toEqual([
       { state: 'asked', address: null, percent: null },
       { state: 'loading', address: '192.0.2.87', percent: null },
@@ -146,9 +146,9 @@ describe('a machine is followed', () => {
   it('and named where it takes no offer, or is of another kind', () => {
     const { said, machines, hear } = follow()
     hear(0, ...asks('00007'))
-    machines.look(10_000)
+    machines.expire(10_000)
     expect(said.map(({ state }) => state)).toEqual(['asked'])
-    machines.look(60_000)
+    machines.expire(60_000)
     expect(said.at(-1)?.state).toBe('ignores')
     hear(70_000, ...asks('00011'))
     expect(said.at(-1)?.state).toBe('unfit')
@@ -160,9 +160,9 @@ describe('a machine is followed', () => {
     hear(1_000, loads('processor.cfg'))
     expect(said.at(-1)?.state).toBe('unfit')
     hear(2_000, loads('initrd'))
-    machines.look(100_000)
+    machines.expire(100_000)
     expect(said.at(-1)?.state).toBe('loading')
-    machines.look(400_000)
+    machines.expire(400_000)
     expect(said.at(-1)?.state).toBe('silent')
   })
 
@@ -171,7 +171,7 @@ describe('a machine is followed', () => {
   it('and Secure Boot is named, not the DHCP server, where it loads the boot program and nothing more', () => {
     const { machines, hear } = follow()
     hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} uefi.efi`, loads('uefi.efi'))
-    machines.look(60_000)
+    machines.expire(60_000)
     expect(machines.all.get(CARD)).toMatchObject({
       state: 'stuck',
       text: expect.stringContaining('Secure Boot'),

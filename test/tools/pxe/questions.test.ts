@@ -29,7 +29,7 @@ function laptop() {
     answerTo: (question: Question) => questions.answerTo(question, now),
     async type(keys: string, afterMs = 2_000) {
       now += afterMs
-      questions.look(now)
+      questions.expire(now)
       input.write(keys)
       await setImmediate()
     },

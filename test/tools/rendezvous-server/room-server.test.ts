@@ -53,7 +53,7 @@ it('a rendezvous configured with several addresses relays if one of them works',
   const good = addressOf(await points.open())
   const dead = good.replace(/tcp\/\d+/, `tcp/${await freePort()}`)
   expect(await testRendezvous([dead, good], PROTOCOL)).toMatchObject(
-    [dead, good].map((address) => ({ address, fault: null, relays: true })),
+    [dead, good].map((address) => ({ address, failure: null, relays: true })),
   )
   const token = newToken()
   const [a, b] = [await home(token, [dead, good]), await home(token, [good, dead])]

@@ -1,4 +1,7 @@
-/** Admits nodes to the plan. Each new node is assigned its name and address once, permanently (rule 5). */
+/**
+ * Admits nodes to the plan. Each new node is assigned its name and address once, permanently (rule 5 of
+ * docs/protocol.md).
+ */
 
 import { sortedBy } from '../../base/codec.ts'
 import type { Crypto } from '../../base/crypto.ts'
@@ -32,8 +35,8 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
 }
 
 /**
- * Readmits, as an agent, a server that was removed as dead. After its second return it is no longer promoted
- * automatically, or a site that powers machines off every evening would replace its servers every night.
+ * Readmits, as an agent, a server that was removed as dead. A machine that returns twice is excluded from automatic
+ * promotion, so that machines which are switched off every night do not keep becoming servers.
  */
 function readmit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
   const { id, claim } = signed.record
@@ -61,13 +64,16 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   if (!verifyRecord(crypto, signed)) return 'its record is not signed by it'
   if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
   if (plan.members.length >= plan.settings.maxNodes)
-    return `the cluster already has its maximum of ${plan.settings.maxNodes} nodes`
+    return `the cluster already has its maximum of ${plan.settings.maxNodes} node${plan.settings.maxNodes === 1 ? '' : 's'}`
   const isFull =
     plan.settings.vpnMode === 'wireguard' && plan.nextAddress > addressCapacity(plan.settings.vpnCidr)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }
 
-/** Adds a member, always as an agent, so that a node cannot obtain the servers' secrets just by joining (rule 9). */
+/**
+ * Adds a member, always as an agent, so that a node cannot obtain the servers' secrets just by joining (rule 9 of
+ * docs/protocol.md).
+ */
 export function admitMember(
   plan: Plan,
   { record }: SignedRecord,

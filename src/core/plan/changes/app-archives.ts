@@ -18,7 +18,7 @@ export function changeArchives(
   const changed = add === null ? staying : [...staying, { ...add, app }]
   if (appArchivesSchema.safeParse(changed).success) return { archives: changed }
   return refusal(
-    'the cluster’s list of uploaded app images is full',
+    'the cluster has reached its limit of uploaded app images',
     'remove an app that has uploaded images, or pull images from a registry',
   )
 }

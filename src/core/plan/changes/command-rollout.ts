@@ -8,7 +8,7 @@ import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import {
-  type GuardedCommandFault,
+  type GuardedCommandError,
   grantCommandLock,
   guardedCommandError,
   leaderError,
@@ -17,19 +17,20 @@ import { completed, failedAt } from './rollout.ts'
 
 type RunAll = Extract<Command, { verb: 'run-all' }>
 
-export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandFault | null {
+export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandError | null {
   const { errand, voters } = plan
-  // Repeating the same command while the rollout waits for absent machines restarts it on all machines.
+  // Only one `muster run --all` may be in progress. As an exception, repeating the same command restarts it on all
+  // machines, provided that no machine is executing it right now.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {
-      fault: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
+      message: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
       hint: '`muster rollout status` shows the command’s progress; `muster rollout abort` cancels it',
       later: errand.state === 'running',
     }
   if (settingsUnderWay(plan) !== null)
     return {
-      fault: 'a rollout of new settings is under way',
+      message: 'a rollout of new settings is under way',
       hint: 'let the rollout finish: see `muster rollout status`',
       later: true,
     }
@@ -37,7 +38,7 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
   return tooFew === null || acceptDowntime
     ? null
     : {
-        fault: tooFew,
+        message: tooFew,
         hint: 'accept the downtime with --accept-downtime, or add servers first',
         later: false,
       }

@@ -1,4 +1,4 @@
-/** Checks that an operator's command is authorised (rule 9), and applies it to the plan. */
+/** Checks that an operator's command is authorised (rule 9 of docs/protocol.md), and applies it to the plan. */
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
@@ -75,7 +75,8 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // Check the command's expiry against at least the latest history index, so that a lower index cannot allow a replay.
+  // Commands expire by plan index. Use at least the index of the latest history entry, or a leader could replay an
+  // expired command by proposing it with an old index.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)
@@ -94,7 +95,7 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
     return refusal('this command was already carried out', 'see `muster history`')
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
     return refusal(
-      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, and the index is now ${at}`,
+      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, but the current index is ${at}`,
       'check `muster status`, then repeat the command',
     )
   }
@@ -160,12 +161,12 @@ function execute(
       const error =
         guardedCommandError(plan, { node: id, origin: ordered.origin, acceptDowntime }) ??
         leaderError(plan, id, by)
-      if (error !== null) return refusal(error.fault, error.hint, error.later)
+      if (error !== null) return refusal(error.message, error.hint, error.later)
       return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
     case 'run-all': {
       const error = runAllError(plan, command)
-      if (error !== null) return refusal(error.fault, error.hint, error.later)
+      if (error !== null) return refusal(error.message, error.hint, error.later)
       return { changes: { errand: beginGuardedCommands(plan, command, index) }, node: null, name: 'run-all' }
     }
     case 'config': {
@@ -202,7 +203,7 @@ function execute(
       if (id === null) return unknown(command.node)
       if (!isReplaceable(plan)) return lockHeld(plan)
       const error = backupError(plan, id)
-      if (error !== null) return refusal(error.fault, error.hint)
+      if (error !== null) return refusal(error.message, error.hint)
       const changes = beginFromBackup(plan, id, command)
       if (
         command.manifests !== undefined &&
@@ -226,7 +227,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const { act } = plan
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
-    `lock ${act?.attempt} is held: ${holder} has to ${lockWord(act?.kind ?? '')}`,
+    `lock ${act?.attempt} is held: another operation (${lockWord(act?.kind ?? '')}) is in progress on ${holder}`,
     `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act?.attempt}\``,
     true,
   )
@@ -261,11 +262,14 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
   refusal(
     `${signed.record.claim.name} cannot be admitted: ${error}`,
     isTooOld(plan, signed)
-      ? 'update muster there first'
-      : 'if the machine was in the cluster before, run `muster reset` on it: it comes back as a new node',
+      ? 'update muster on that machine first'
+      : 'if the machine was in the cluster before, run `muster reset` on the machine so that it joins as a new node',
   )
 
-/** Revokes a node. New nodes then need approval, because the machine could return with another key (rule 10). */
+/**
+ * Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10 of
+ * docs/protocol.md).
+ */
 function revoke(
   crypto: Crypto,
   plan: Plan,
@@ -393,8 +397,8 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (act === null || act.attempt !== attempt)
     return refusal(`lock ${attempt} is not held`, 'run `muster lock list` to see the current locks')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
-  // If the lock was held to restore a backup, the restore is cancelled and another server's data is used. With k0s the
-  // restore is retried instead, because older releases do so and all servers must compute the same result.
+  // Breaking the disruption lock during a restore from backup normally cancels the restore. With k0s the restore stays
+  // planned and is retried, because older muster releases do that and all servers must compute the same plan.
   const isKept = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
@@ -416,7 +420,7 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** Applies new settings. The manifests are changed first, so that only the other settings can trigger a rollout. */
+/** Applies new cluster settings. Manifest changes take effect immediately, and other changes may start a rollout. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): CommandEffect | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
@@ -445,17 +449,17 @@ function configure(
     )
   if (writtenKeys(settings).length > KEYS_MAX)
     return refusal(
-      `a cluster can have at most ${KEYS_MAX} keys of operators and readers`,
+      `a cluster can have at most ${KEYS_MAX} operator and reader keys in total`,
       'remove an existing key first',
     )
   if (settings.maxNodes < plan.members.length)
     return refusal(
-      `the cluster already has ${plan.members.length} nodes`,
+      `max_nodes is too low: the cluster already has ${plan.members.length} nodes`,
       'remove some nodes, or set a larger max_nodes',
     )
   if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0)
     return refusal(
-      'cannot open admission: a revoked node still has the token, and could rejoin with a new identity',
+      'cannot admit nodes without approval: a revoked node still has the token, and could rejoin with a new identity',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
@@ -499,8 +503,7 @@ function rotate(
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
   const effect = (changes: Partial<Plan>): CommandEffect => ({ changes, node: null, name: 'rotated' })
-  // If the cluster runs only etcd, keep the servers' secret: etcd's CA is derived from it, and cannot change while etcd
-  // runs.
+  // Do not rotate the servers' secret in an etcd-only cluster, because etcd's CA is derived from that secret.
   if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())

@@ -1,4 +1,7 @@
-/** Grants and releases the disruption locks for initialising, rebuilding and joining the datastore (rule 4). */
+/**
+ * Grants and releases the disruption locks for initialising, rebuilding and joining the datastore (rule 4 of
+ * docs/protocol.md).
+ */
 
 import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
@@ -18,7 +21,10 @@ export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | nul
   return next({ acts, act: { kind: 'initialise', node, attempt: acts }, datastore }, node)
 }
 
-/** Assigns a server to rebuild the datastore from its own data. `epoch` gives each attempt a new number (rule 4). */
+/**
+ * Assigns a server to rebuild the datastore from its own data. `epoch` gives each attempt a new number (rule 4 of
+ * docs/protocol.md).
+ */
 export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore } = plan
   if (plan.act !== null || datastore.remains?.nodes[0] !== node || !isServer(plan, node)) return null
@@ -112,7 +118,7 @@ export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan 
   }
 }
 
-/** Releases a disruption lock or rollout step that its machine gave up unused. The machine is scheduled again later. */
+/** Releases the lock or rollout step of a machine that postponed its update. The machine is retried later. */
 export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)

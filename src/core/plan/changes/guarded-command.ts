@@ -1,6 +1,6 @@
 /**
  * Grants the disruption lock to guarded commands (`muster run`), so that a manual reboot or system update takes the
- * same lock as a rollout. Only the holder's signed result releases the lock (rule 6).
+ * same lock as a rollout. Only the holder's signed result releases the lock (rule 6 of docs/protocol.md).
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -9,19 +9,22 @@ import { isServer, lockWord, memberOf, type NextPlan, nameOf, type Plan } from '
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
-export interface GuardedCommandFault {
-  /** The reason why the command is refused. */
-  readonly fault: string
+export interface GuardedCommandError {
+  readonly message: string
   readonly hint: string
   readonly later: boolean
 }
 
-export const waitError = (fault: string): GuardedCommandFault => ({
-  fault,
+export const waitError = (message: string): GuardedCommandError => ({
+  message,
   hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
 })
-const permanentError = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
+const permanentError = (message: string, hint: string): GuardedCommandError => ({
+  message,
+  hint,
+  later: false,
+})
 
 interface GuardedCommand {
   readonly node: NodeId
@@ -32,7 +35,7 @@ interface GuardedCommand {
 export function guardedCommandError(
   plan: Plan,
   { node, origin, acceptDowntime }: GuardedCommand,
-): GuardedCommandFault | null {
+): GuardedCommandError | null {
   const { act, voters } = plan
   if (memberOf(plan, node) === undefined)
     return permanentError(
@@ -68,12 +71,12 @@ export function guardedCommandError(
 }
 
 /**
- * Refuses the lock to the leader, which cannot monitor its own reboot and must first transfer leadership. A sole server
- * is exempt, and keeps the lock through its reboot.
+ * Refuses to give the disruption lock to the leader, which must transfer leadership first so that another server can
+ * monitor the reboot. A single-server cluster is exempt.
  */
-export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
+export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandError | null =>
   node === leader && plan.voters.length > 1
-    ? waitError(`${nameOf(plan, node)} is the leader, and hands over leadership first`)
+    ? waitError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
     : null
 
 /** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */
@@ -86,7 +89,7 @@ export function grantCommandLock(
   return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
 }
 
-/** Releases the command lock of an agent that leaves the cluster. This is safe, because agents are in no quorum. */
+/** Releases the disruption lock of an agent that leaves the cluster. This is safe, because agents do not vote. */
 export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 

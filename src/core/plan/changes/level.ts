@@ -18,21 +18,21 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
     )
   if (isOsUnderWay(plan))
     return refusal(
-      'a machine is testing another image in a trial boot, and may still roll back to an older muster',
+      'cannot raise the format level during an OS upgrade: a machine may still roll back to an older muster version',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
       true,
     )
   if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
     return refusal(
-      'machines are rolling back to their previous image, which may have an older muster',
+      'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
       'let the rollback finish, or end it with `muster rollout abort`',
     )
   return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
 }
 
 /**
- * Sets a new cluster's format level and initial settings. This is refused once an operator has run any command, because
- * the initial settings could undo that command.
+ * Sets a new cluster's format level and initial settings. Returns null once an operator has run any command, because
+ * the initial settings could overwrite the operator's changes.
  */
 export function beginAtLevel(
   plan: Plan,

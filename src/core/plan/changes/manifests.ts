@@ -26,7 +26,7 @@ export function changeManifest(
   )
 }
 
-/** Replaces all manifests. Refused if a manifest changed after plan index `seen`, as that change would be lost. */
+/** Replaces all manifests. To prevent lost updates, this fails if a manifest changed after state index `seen`. */
 export function changeManifests(
   plan: Plan,
   manifests: readonly Manifest[],

@@ -1,6 +1,7 @@
 /**
- * Promotes and removes servers, one at a time (rules 3 and 6). A server leaves the datastore first, and then the voters
- * and the member list. A revoked server leaves the member list first, so that peers stop serving it.
+ * Promotes and removes servers, one at a time (rules 3 and 6 of docs/protocol.md). A server leaves the datastore first,
+ * and then the voters and the member list. A revoked server leaves the member list first, so that peers stop serving
+ * it.
  */
 import { sortedBy } from '../../base/codec.ts'
 import { compareText, type NodeId } from '../../base/ids.ts'
@@ -21,7 +22,7 @@ import {
 import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
 import { resumedIfComplete } from './rollout.ts'
 
-/** More servers would make etcd slow. */
+/** The maximum number of servers. More servers would make etcd slow. */
 export const SERVERS_MAX = 7
 
 /** Makes an agent a server. The server joins the datastore later, under a separate disruption lock. */
@@ -76,8 +77,8 @@ const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null
 }
 
 /**
- * Records that etcd has removed a server. This is also allowed after the removal was cancelled too late, so that the
- * server can rejoin etcd, but only if no disruption lock has been granted since `attempt`.
+ * Records that a server was removed from etcd. If the removal was cancelled after etcd had applied it, it is still
+ * recorded so that the server can rejoin, provided that no newer disruption lock has been granted.
  */
 export function leaveDatastore(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const { act, acts, datastore } = plan
@@ -134,8 +135,8 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // When the list of former members is full, evict factory resets last: a machine erases itself only on seeing its
-  // entry.
+  // Choose the former member to forget if the list is full. Avoid machines that were removed for a factory reset,
+  // because such a machine erases its data only after it finds itself in this list.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -148,7 +149,7 @@ export function removeMember(
     departed: all.filter((one) => one !== forgotten),
     secrets: plan.secrets.filter(({ node }) => node !== id),
     ...others,
-    // Keep a removed server in the settings rollout for as long as it is still an etcd member.
+    // A removed server keeps running until it has left etcd, so the settings rollout must keep tracking it until then.
     rollout: plan.datastore.members.includes(id) ? plan.rollout : others.rollout,
     os: after.os,
     ...(image !== null && storeRollout(after, resumedIfComplete(image))),
@@ -166,9 +167,7 @@ export const takenNames = (plan: Plan): Set<string> =>
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
-/**
- * Whether a member is probably the removed machine `left` after a reset: it has the same name plus a uniqueness suffix.
- */
+/** Whether a member's name is a removed machine's name plus a suffix, which suggests that it is the same machine. */
 export const wantsNameOf = (
   { id, name }: Member,
   left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,

@@ -1,6 +1,6 @@
 /**
- * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7). The
- * rollout stays active, so that machines that join later also get the image.
+ * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7 of
+ * docs/protocol.md). The rollout stays active, so that machines that join later also get the image.
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -31,7 +31,7 @@ export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): stri
   const names = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
   if (names.length > 0)
     return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
-  if (settingsUnderWay(plan)?.state === 'running') return 'a rollout of the distribution is under way'
+  if (settingsUnderWay(plan)?.state === 'running') return 'a rollout of Kubernetes settings is under way'
   const error = restoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
   if (policy.snapshot && !hasSnapshots(plan))
@@ -96,7 +96,7 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   if (snapshot?.node == null)
     return 'there is no snapshot from before the rollout: none was requested, or none has been taken yet'
   if (snapshot.generation !== plan.agentGeneration)
-    return 'the secrets have been rotated since the snapshot, which can be read only with the old ones'
+    return 'the secrets have been rotated since the snapshot was taken, so the snapshot can no longer be read'
   if (!isServer(plan, snapshot.node))
     return `the snapshot is on ${nameOf(plan, snapshot.node)}, which is no longer a server`
   return { ...back, restore: { name: snapshot.name, node: snapshot.node, isBegun: false } }

@@ -13,13 +13,14 @@ import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf, storeRollout 
 
 const REASON_MAX = 512
 
-/** Halts a rollout; steps in progress still finish. A paused rollout halts too, so that the failure is seen. */
+/** Halts a rollout after a failure, even if the rollout is paused. Machines that are being updated still finish. */
 export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
   const { kind, state } = rollout
-  // An OS rollout keeps its first halt reason, and other rollouts their latest. Older releases compute the same result.
+  // A halted OS rollout keeps its first failure reason. Other rollouts overwrite the reason, as older releases do.
   if (state === 'aborted' || (kind === 'image' && state === 'halted')) return rollout
   const reason = why.slice(0, REASON_MAX)
-  // An image rollout lists a machine as failed only if the machine fell back to its previous image.
+  // Halting an OS rollout does not add the machine to `failed`, which there lists only the machines that fell back to
+  // their previous image.
   const failed = kind === 'image' ? rollout.failed : [{ node, attempt: 0, reason }]
   return { ...rollout, state: 'halted', reason, failed }
 }
@@ -44,8 +45,8 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   const { kind, moved, left, failed } = rollout
-  // Only an OS rollout avoids listing a machine twice. Older releases list an agent twice if it is promoted during its
-  // settings update, and all servers must compute the same state.
+  // Deduplicate the list of updated machines only for OS rollouts. Older releases allow duplicates in settings
+  // rollouts, and all servers must compute the same state.
   const isNamed = kind === 'image' && moved.includes(node)
   return afterCanaries(
     plan,
@@ -58,7 +59,7 @@ export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   )
 }
 
-/** Resumes a halted image rollout once no machine is failed or waiting, as there is nothing left to decide. */
+/** Resumes a halted OS rollout automatically if all machines are updated and none has failed. */
 export const resumedIfComplete = (rollout: Rollout): Rollout =>
   rollout.kind === 'image' &&
   rollout.state === 'halted' &&
@@ -101,7 +102,7 @@ export function haltRollout(plan: Plan, kind: RolloutKind, halt: Halt, next: Nex
   const { node, number, reason } = halt
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.state !== 'running') return null
-  // Add the machine's name only for an OS rollout, because the reason already contains it for the other kinds.
+  // Prefix the reason with the machine's name in OS rollouts. Other rollouts use the reason unchanged.
   const why = kind === 'image' ? `${nameOf(plan, node)}: ${reason}` : reason
   return next(storeRollout(plan, halted(rollout, node, why)), node)
 }

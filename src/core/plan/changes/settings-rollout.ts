@@ -18,8 +18,8 @@ import type { Revision, SettingsRollout } from '../settings-rollout.ts'
 import { completed } from './rollout.ts'
 
 /**
- * Starts a rollout of new Kubernetes settings. A server that holds the lock for the previous rollout may be down
- * already, so it keeps the lock, but needs the other servers' approval again to apply the new settings.
+ * Starts a rollout of new Kubernetes settings. A server that is still applying the previous settings keeps the
+ * disruption lock, because it may be down. That server needs a new approval before it applies the new settings.
  */
 export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
@@ -27,7 +27,7 @@ export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<
   return sameKubernetes(change.settings, target.settings) ? null : begin(plan, target, change, false)
 }
 
-/** Starts a secret rotation. No other change may be in progress, because a node handles only two secrets at once. */
+/** Starts a secret rotation. Rotations cannot overlap, because a node keeps only one old and one new secret. */
 export function rotateK3s(plan: Plan, acceptDowntime: boolean): Partial<Plan> | null {
   const target = newestSettings(plan)
   if (target === null || settingsUnderWay(plan) !== null || plan.act !== null) return null
@@ -95,10 +95,7 @@ export function movedBy(rollout: SettingsRollout | null, node: NodeId): Settings
   return { ...rollout, moved: [...rollout.moved, node] }
 }
 
-/**
- * Marks the rollout's datastore snapshot as taken. Call this once a server is updated, which implies the snapshot
- * exists.
- */
+/** Marks the rollout's datastore snapshot as taken. The first server takes the snapshot before it is updated. */
 export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout | null =>
   rollout === null || rollout.snapshot === null
     ? rollout

@@ -60,7 +60,7 @@ export function steer(
 
 const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
-/** Returns the rollout that a command targets: the image rollout with `--os`, or else the one the status shows. */
+/** Selects the rollout that a `muster rollout` command applies to. `--os` always selects the OS rollout. */
 function targetKind(plan: Plan, named: Steering['kind']): RolloutKind {
   if (named === 'os') return 'image'
   if (plan.errand !== undefined) return 'command'
@@ -79,11 +79,11 @@ function unsupportedError(
   const what = `\`${to}\`${isLimit ? ', except for --accept-downtime' : ''}`
   return kind === 'command'
     ? refusal(
-        `the rollout of a command does not support ${what}`,
+        `a \`muster run --all\` rollout does not support ${what}`,
         '`muster rollout abort` cancels the rollout; add `--os` to select the last OS upgrade instead',
       )
     : refusal(
-        `the rollout of settings does not support ${what}`,
+        `a settings rollout does not support ${what}`,
         `\`muster rollout rollback --settings\` restores the previous settings${os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
       )
 }
@@ -95,7 +95,8 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   if (rollout.state === 'aborted') return refuse('the rollout was already aborted')
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
-  // Aborting is allowed while the datastore snapshot is being restored, because the snapshot may be unusable.
+  // Once an OS rollback has restored an etcd snapshot, it cannot be aborted until all servers have rolled back.
+  // It can be aborted while the snapshot is still being loaded, or a corrupt snapshot would block the cluster forever.
   const error = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (error !== null) return refuse(error)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }

@@ -7,7 +7,7 @@ export interface Crowding {
   readonly cause: NotSpread | 'volume' | 'single' | 'short' | 'kept' | 'no-place' | 'chance'
 }
 
-/** Returns null if the app runs on several machines, or on none. */
+/** Returns why all ready pods of the app are on one machine, or null if they are on several machines or on none. */
 export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null {
   const [machine, ...others] = index.machinesOf([app])
   return machine === undefined || others.length > 0 ? null : { machine, cause: causeOf(app, machine, index) }
@@ -21,7 +21,8 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
   const candidates = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
   if (candidates.length === 0) return 'no-place'
-  // Spreading the app is tried again if another suitable machine has become ready since the last attempt.
+  // `came-back` means that muster evicted a pod to spread the app, but its replacement landed on the same machine. That
+  // failed attempt no longer counts if another suitable machine has become ready since.
   const isTried = pods.some(
     ({ notSpread, createdAt }) =>
       notSpread === 'came-back' && candidates.every(({ changedAt }) => changedAt <= createdAt),
@@ -37,16 +38,14 @@ export const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload)
   Object.entries(nodeSelector).every(([key, value]) => node.labels[key] === value)
 
 export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
-  volume:
-    'its volume is on that machine’s disk: keep a backup of it, or use a database that replicates itself',
-  single: 'it has one replica: give it a second one',
+  volume: 'its volume is on that machine’s disk: back up the volume, or use a replicated database',
+  single: 'it has one replica: scale the app up to add a second one',
   short: 'its other pods are not ready: `muster status` says why',
-  kept: 'muster moves no pod of a StatefulSet, with a volume, or with its own toleration: delete one with kubectl',
-  'no-place':
-    'no other machine takes its pods: see their taints, whether they are cordoned, and its nodeSelector',
+  kept: 'muster does not move StatefulSet pods, or pods with a volume or a custom toleration: delete a pod with kubectl to reschedule it',
+  'no-place': 'no other machine can run its pods: check node taints, cordons and the app’s nodeSelector',
   'came-back':
     'muster evicted a pod, and the new one came to the same machine: see its affinity and requests, or add topologySpreadConstraints',
-  refused: 'Kubernetes refuses to evict a pod: let its PodDisruptionBudget allow one',
+  refused: 'Kubernetes refuses to evict a pod: change the app’s PodDisruptionBudget to allow an eviction',
   chance:
-    'muster spreads its pods automatically, except during a rollout or with `failover_after: never`; or delete one of its pods with kubectl',
+    'muster spreads its pods automatically, except during a rollout or with `failover_after: never`. To reschedule a pod now, delete the pod with kubectl',
 }

@@ -6,8 +6,8 @@ import { type AppService, fullName, keyOf, type WorkloadIndex } from './workload
 /** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */
 export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefined): Map<string, string[]> {
   const { services, ingresses } = index.read
-  // k3s' load balancer reports only machine addresses. It also serves the cluster's virtual IPv4 address, which is
-  // shown instead because it survives a failover.
+  // The load balancer of k3s publishes the machines' own addresses, but also answers on the cluster's virtual IPv4
+  // address. Show the virtual address instead, because it keeps working when a machine fails.
   const machineAddresses = new Set(
     services.filter(balancedByK3s(index)).flatMap(({ addresses }) => addresses),
   )

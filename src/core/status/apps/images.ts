@@ -4,7 +4,7 @@ import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
-/** At most this many machines are checked for missing images, because each of them then pulls what it lacks. */
+/** The maximum number of machines checked per app. This limits how many machines pre-pull the app's images. */
 const CANDIDATES_MAX = 5
 
 export interface MissingImage {
@@ -31,7 +31,8 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
     .filter((node) => hasPlace(node, app))
     .take(CANDIDATES_MAX)
   return [...candidates].flatMap(({ name: machine, images }) => {
-    // An empty list proves nothing: a kubelet can be configured to report no images.
+    // Skip machines that run the app, and machines that list no images, because a kubelet can be configured to list
+    // none.
     if (running.has(machine) || images.length === 0) return []
     const names = new Set(images.flat())
     return pod.images

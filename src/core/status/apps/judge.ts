@@ -5,7 +5,7 @@ import { type Entrance, ingressGroupsOf } from './ingress.ts'
 import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
-/** A first start or an update may take this long: images are pulled, and apps wait for each other. */
+/** The grace period for an app's first start or update, which allows for image pulls and slow dependencies. */
 export const START_MS = 10 * 60_000
 const WHY_MAX = 300
 
@@ -63,15 +63,18 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
   }
 }
 
-const lastServedAt = (pods: readonly AppPod[], { silent }: WorkloadIndex): number =>
-  pods.reduce((last, { machine, changedAt }) => Math.max(last, silent.get(machine ?? '') ?? changedAt), 0)
+const lastServedAt = (pods: readonly AppPod[], { unreachable }: WorkloadIndex): number =>
+  pods.reduce(
+    (last, { machine, changedAt }) => Math.max(last, unreachable.get(machine ?? '') ?? changedAt),
+    0,
+  )
 
 /** Matches the kubelet's errors for a missing directory of a `local` or `hostPath` volume. */
 const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
 function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
   if (index.isServing(pod)) return null
-  if (pod.isOver) return pod.fault === null ? null : { cause: 'over', text: pod.fault }
+  if (pod.isOver) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
   if (volumeMachineError !== null)
@@ -82,11 +85,12 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // Rank a Deployment's terminating pod low as a cause, because its replacement pod shows better why the app is down.
+    // A Deployment's terminating pod on a failed machine already has a replacement. Classify it as `left-behind`, so
+    // that the status prefers to show why the replacement is not ready.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null
-  if (pod.fault !== null) return { cause: 'stuck', text: pod.fault }
+  if (pod.failure !== null) return { cause: 'stuck', text: pod.failure }
   const isYoung = wallMs - pod.createdAt < START_MS
   if (pod.isRunning)
     return {
@@ -102,8 +106,8 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
 }
 
 /** Describes what is wrong with a machine, as text that follows "which". Returns null for a working machine. */
-function machineError(name: string, { silent, nodes }: WorkloadIndex): string | null {
-  if (silent.has(name)) return 'is unreachable'
+function machineError(name: string, { unreachable, nodes }: WorkloadIndex): string | null {
+  if (unreachable.has(name)) return 'is unreachable'
   const node = nodes.get(name)
   if (node === undefined) return 'is not in the cluster'
   return node.isReady ? null : 'is not ready in Kubernetes'

@@ -9,7 +9,7 @@ import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
 import { fullName, groupBy, keyOf } from './workloads.ts'
 
-/** How long all pods of an app must be on one machine before that is reported: twice the time needed to spread them. */
+/** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
 /** Warnings about single-machine apps can stay open for years, so they may fill only half of the list of outages. */
 const RISKS_MAX = OUTAGES_MAX / 2
@@ -28,7 +28,8 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
-  // Only a null `risk` means that the app runs on several machines again. It is undefined while the app is down.
+  // The warning that an app runs on only one machine ends when the app is spread (`risk` is null), scaled to zero or
+  // deleted. An undefined `risk` means unknown, for example while the app is down, and keeps the warning.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0

@@ -21,13 +21,13 @@ import { fullName, keyOf } from './workloads.ts'
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
 /**
- * The most downtime that is inferred from pod timestamps when an app is first seen down. Clocks may differ, so this is
- * below DOWN_PATIENCE_MS, and a second check has to confirm the outage.
+ * The most downtime that is assumed, from pod timestamps, for an app that is first seen down. It is below the alert
+ * delay (DOWN_PATIENCE_MS), so that a wrong clock on the pod's machine cannot trigger an alert immediately.
  */
 const UNSEEN_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
 export const UP_PATIENCE_MS = 60_000
-/** Ended outages stay for this long, so that the other servers see the end. */
+/** How long a resolved outage stays in the list, so that the other servers learn that it is resolved. */
 const ENDED_KEPT_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
 const SEPARATE_EVENTS_MAX = 3
@@ -47,21 +47,24 @@ export type Outage = z.infer<typeof outageSchema>
 export interface OutageState {
   readonly outages: readonly Outage[]
   /**
-   * The apps that are down but not reported yet. `unexcusedSince` excludes time that a startup or maintenance explains.
+   * The apps that are down but not reported yet. The alert delay counts from `unexcusedSince`, which is reset during
+   * app startup and maintenance.
    */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
-  readonly mending: ReadonlyMap<string, number>
+  readonly recovering: ReadonlyMap<string, number>
 }
 
-/** Returns a state that has these outages and no running timers. */
+/**
+ * Creates the state for outage tracking from known outages, with no app about to be reported as down or as recovered.
+ */
 export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
-  mending: new Map(),
+  recovering: new Map(),
 })
 
-/** Updates the outages. `isWhole` is false if the app list was truncated, which omits only apps that are up. */
+/** Updates the list of outages. `isWhole` is false if healthy apps were omitted to shorten the app list. */
 export function watchApps(
   before: OutageState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
@@ -71,13 +74,13 @@ export function watchApps(
   const at = new Date(wallMs).toISOString()
   const down = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
   const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
-  const mending = new Map<string, number>()
+  const recovering = new Map<string, number>()
   const outages = before.outages
     .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
     .map((outage) => {
       if (outage.up !== null || outage.isRisk || outage.apps.some((key) => down.has(key))) return outage
-      const since = before.mending.get(outage.down.id) ?? wallMs
-      mending.set(outage.down.id, since)
+      const since = before.recovering.get(outage.down.id) ?? wallMs
+      recovering.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
       return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upClusterEvent(outage, back, at) }
     })
@@ -108,12 +111,12 @@ export function watchApps(
   return {
     outages,
     suspects: new Map(suspects.map(({ key, since, unexcusedSince }) => [key, { since, unexcusedSince }])),
-    mending,
+    recovering,
   }
 }
 
 function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
-  // An app that is down only because of its Ingress is not the root cause.
+  // Choose the app whose error the event quotes. Prefer one whose own pods are down over one whose Ingress is down.
   const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
   const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
   const why = cause?.why == null ? '' : `${whose} ${cause.why}`

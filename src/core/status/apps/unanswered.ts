@@ -6,7 +6,7 @@ import type { StatusDocument } from '../status.ts'
 import { ingressGroupsOf } from './ingress.ts'
 import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 
-/** k3s installs Traefik and its load balancer within this time of its first start. */
+/** The time that k3s is given to install Traefik and its load balancer, before they are reported as missing. */
 const INSTALL_MS = 3 * 60_000
 const CLASSES_NAMED = 3
 
@@ -20,7 +20,7 @@ export function unansweredOf(
   const unserved = ingressGroupsOf(index).filter(
     ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
   )
-  // Skip Services of k3s' built-in load balancer: they lack an address while its DaemonSet is down, which is reported
+  // Skip Services that use the built-in load balancer of k3s, because a failure of its DaemonSet is reported
   // separately.
   const balanced = balancedByK3s(index)
   const unbalanced = index.read.services.filter(
@@ -88,15 +88,15 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))
-    return 'without kube-proxy it may be closed there, because Cilium serves only one address of a network interface'
+    return 'without kube-proxy the port may be closed on that address, because Cilium serves only one address of a network interface'
   const ofProxy = (wanted: string): string | undefined =>
     flags
       .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))
       .findLast((argument) => argument.startsWith(`${wanted}=`))
       ?.slice(wanted.length + 1)
   const addresses = ofProxy('nodeport-addresses')
-  if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` leaves that address out'
+  if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` excludes that address'
   return addresses === undefined && ofProxy('proxy-mode') === 'nftables'
-    ? 'in the mode nftables kube-proxy leaves that address out; run `muster config add distribution.args --kube-proxy-arg=nodeport-addresses=0.0.0.0/0`'
+    ? 'in nftables mode, kube-proxy does not serve that address; run `muster config add distribution.args --kube-proxy-arg=nodeport-addresses=0.0.0.0/0`'
     : null
 }

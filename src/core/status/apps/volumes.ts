@@ -30,13 +30,13 @@ export interface VolumeAge {
   /** The time of the volume's newest backup, or null if there is no backup yet. */
   readonly at: number | null
   readonly isLate: boolean
-  /** The server with the newest backup, or null if no machine other than the volume's own has it. */
+  /** Another server that stores the volume's newest backup, or null if no other machine has a copy. */
   readonly otherServer: string | null
   /** The time of the newest off-site backup that has both the volume and its app, or null if there is none. */
   readonly offSiteAt: number | null
 }
 
-/** The status lists this many of the volumes with the oldest backups. */
+/** The maximum number of volumes that the status lists. Volumes with the oldest backups come first. */
 const OLDEST_MAX = 8
 
 export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {
@@ -64,7 +64,7 @@ const CONSEQUENCES: Readonly<Record<Departure, string>> = {
   remove: RESTORE_THEM,
   revoke: RESTORE_THEM,
   replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
-  reset: 'their apps are down until it has joined again under this name',
+  reset: 'their apps are down until the machine rejoins under the same name',
   erase: 'they are erased with it',
 }
 
@@ -80,7 +80,7 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
       own,
       false,
     ),
-    ...listed(`Only ${machine} has a good replica of these volumes of Longhorn:`, last, false),
+    ...listed(`Only ${machine} has a good replica of these Longhorn volumes:`, last, false),
   ]
 }
 
@@ -96,7 +96,7 @@ export function lastReplicaVeto(
   if (last.length === 0) return null
   return {
     message: `${machine} has the last good replica of ${joinNames(last.map(({ claim, name }) => claim ?? name))}`,
-    hint: `wait until Longhorn has rebuilt another replica, or have it move the replicas: \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`; or delete claims that you no longer need`,
+    hint: `wait until Longhorn has rebuilt another replica. To move the replicas off this machine, run \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`. If a volume is no longer needed, delete its claim`,
   }
 }
 

@@ -52,7 +52,7 @@ export interface AppPod {
   readonly isRunning: boolean
   readonly hasRestarted: boolean
   /** A human-readable reason why the pod cannot run. */
-  readonly fault: string | null
+  readonly failure: string | null
   readonly images: readonly PodImage[]
   readonly pullSecrets: readonly string[]
   readonly claims: readonly string[]
@@ -69,7 +69,7 @@ export interface AppNode {
   /** The container images on the node, each as a list of its names. */
   readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
-  /** When its kubelet last renewed its lease, by that machine's clock. */
+  /** When the Node's kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null
   /** The taint by which Kubernetes evicts the pods of a node that is not ready. */
   readonly taint: { readonly key: string; readonly addedAt: number } | null
@@ -110,7 +110,7 @@ export interface IngressClass {
   readonly isDefault: boolean
 }
 
-/** The machines on which pods and volumes are. Listing pods is expensive, so this is read only when it is needed. */
+/** Records which machine each pod and volume is on. It is read only on demand, because listing pods is expensive. */
 export interface Placement {
   readonly pods: readonly AppPod[]
   readonly nodes: readonly AppNode[]
@@ -147,10 +147,11 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
 }
 
 /**
- * A kubelet counts as alive only if it renewed its lease more than this long after its machine's last muster heartbeat.
+ * If a kubelet renews its lease more than this long after the machine's last muster heartbeat, only the muster daemon
+ * is down and the machine's pods are still running.
  */
 const LEASE_GRACE_MS = 5_000
-/** A kubelet's lease counts as fresh for this long. The kubelet renews it every ten seconds. */
+/** The maximum age of a kubelet lease that still counts as fresh. The kubelet renews it every ten seconds. */
 const LEASE_FRESH_MS = 25_000
 
 /** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
@@ -158,12 +159,12 @@ export class WorkloadIndex {
   readonly read: Workloads
   readonly nodes: ReadonlyMap<string, AppNode>
   /** The unreachable members, and when each was last seen. Their pods count as down, whatever Kubernetes says. */
-  readonly silent: ReadonlyMap<string, number>
+  readonly unreachable: ReadonlyMap<string, number>
   /** The Nodes that are ready and reachable. */
   readonly working: readonly AppNode[]
   /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
   readonly hasSecondMachine: boolean
-  /** Every reachable server reports that the Ingress does not answer through it. */
+  /** True if the Ingress check fails on every reachable server. */
   readonly hasNoEntryPoint: boolean
   readonly #pods: ReadonlyMap<string, readonly AppPod[]>
   readonly #volumes: ReadonlyMap<string | null, Volume>
@@ -182,8 +183,8 @@ export class WorkloadIndex {
       return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
     }
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
-    this.silent = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
-    this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
+    this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
+    this.working = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
     const apps = read.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
     )
@@ -200,13 +201,10 @@ export class WorkloadIndex {
   }
 
   isServing({ isReady, isLeaving, machine }: AppPod): boolean {
-    return isReady && !isLeaving && !this.silent.has(machine ?? '')
+    return isReady && !isLeaving && !this.unreachable.has(machine ?? '')
   }
 
-  /**
-   * Counts a workload's ready pods directly, because its status is outdated while kube-controller-manager has no
-   * leader.
-   */
+  /** Counts a workload's ready pods from the pod list, because the workload's status can be stale after a failure. */
   readyOf(workload: Workload): number {
     if (this.read.placement === null) return workload.ready
     return this.podsOf(workload).filter((pod) => this.isServing(pod)).length

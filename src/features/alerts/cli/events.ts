@@ -113,10 +113,10 @@ async function eventsOfAllMachines(
   follow: boolean,
   leaving: AbortSignal,
   take: (event: ClusterEvent) => void,
-  { remark, cluster }: Context,
+  { printNote, cluster }: Context,
 ): Promise<void> {
-  // The remote API uses one connection per request, so after a connection error the other machines
-  // can still be queried.
+  // With remote access, each machine's events are requested over a separate connection. If one connection fails, the
+  // command can therefore print a warning and continue with the other machines.
   const isRemote = cluster() !== null
   const { nodes } = await client.status()
   await Promise.all(
@@ -127,7 +127,7 @@ async function eventsOfAllMachines(
           for await (const event of clusterEventsOf(client, id, follow, leaving)) take(event)
         } catch (error) {
           if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
-          remark(`${error.message}; ${error.hint}`)
+          printNote(`${error.message}; ${error.hint}`)
         }
       }),
   )

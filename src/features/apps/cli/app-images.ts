@@ -19,7 +19,10 @@ import { nullFromOlderDaemon } from './manifest-warnings.ts'
 /** The polling interval. Each machine answers at most one request per second. */
 const POLL_MS = 1_500
 
-/** Treats every word in the manifest as a possible image name, because operators and charts use custom fields. */
+/**
+ * Returns every word of the manifest as a possible image name. Reading only the `image:` fields would miss images that
+ * are named in custom resources or Helm values.
+ */
 const imagesNamedIn = (manifest: string): Set<string> =>
   new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))
 
@@ -54,8 +57,8 @@ export async function archivesFor(
     const used = archive.images.filter((name) => named.has(name))
     if (used.length === 0)
       throw new UsageError(
-        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not name`,
-        'correct the image name or tag; if a chart or an operator generates the name, mention it in a comment in the manifest',
+        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not reference`,
+        'correct the image name or tag. If a Helm chart or an operator generates the image name, add that name to the manifest as a comment',
       )
     if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
       throw new UsageError(
@@ -64,18 +67,18 @@ export async function archivesFor(
       )
     if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
       throw new UsageError(
-        `${file.name} is built for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
+        `${file.name} is built for ${joinNames(archive.architectures)}, but the cluster’s machines are ${joinNames(ofMachines)}`,
         `build the image with \`docker build --platform linux/${ofMachines[0]}\``,
       )
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
     if (known?.archives.some(isOther))
-      context.remark(
+      context.printNote(
         `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
       )
   }
   if (/pullPolicy"?: *["']?Always/i.test(manifest))
-    context.remark(
+    context.printNote(
       'warning: a container with `imagePullPolicy: Always` needs access to its registry, even with --image',
     )
   return all
@@ -123,13 +126,13 @@ async function untilOnMachines(
     if (lacking.length === 0) return
     const [failure] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
     const line = `${joinNames(lacking.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
-    if (line !== lastLine) context.remark(`Waiting for the images on ${line}`)
+    if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
     lastLine = line
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `timed out waiting for the container images to reach ${lastLine}`,
-    'the manifest was not applied; the machines keep trying, so run the command again, or omit --image to skip the wait',
+    'the manifest was not applied. The machines keep trying to import the images: run the command again to wait longer, or omit --image to apply the manifest now',
   )
 }
 

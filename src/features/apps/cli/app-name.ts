@@ -24,7 +24,8 @@ export function appNameOf(
   if (present.includes(whole)) return whole
   const stem = manifestName((fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')) || whole
   if (present.includes(stem)) return stem
-  // Also match an existing app with a version in its name, such as shop-1-4. Configuration files create such names.
+  // Also match an existing app whose name includes a version, such as shop-1-4. Apps that were added through a
+  // configuration file can have such names.
   const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
   return versioned !== undefined && others.length === 0 ? versioned : stem
 }

@@ -53,8 +53,7 @@ ${COMMAND_HELP} The output also contains "name", "sha256", "added" and "deleted"
 Examples:
   muster app apply shop.yaml
   muster app apply shop.yaml --image shop.tar
-  muster app apply https://get.example/v1.5/install.yaml --name till
-  helm template shop ./chart | muster app apply - --name shop --yes`
+  muster app apply https://get.example/v1.5/install.yaml --name till`
 
 export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
@@ -116,7 +115,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   if (isSame) await applyAgain(old, options, context)
   else {
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
-    context.remark(`Waiting for Kubernetes to apply ${name}.`)
+    context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   }
   const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
   await requireWhole(app, missing.length > 0, options, context)
@@ -135,7 +134,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
     .routes(APP_ROUTES)
     .applyAgain({ name, sha256 })
     .catch(nullFromOlderDaemon)
-  if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
+  if (answer?.hasBegun) return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
   throw new CliError(
@@ -171,13 +170,16 @@ async function requireWhole(
   )
 }
 
-/** Returns the objects that the app has now, or null if no server can tell. */
+/** Returns the app's current Kubernetes objects, or null if they are unknown. */
 function objectsBefore(old: AppReport | undefined, given: GivenManifest): readonly AppObject[] | null {
   if (old === undefined) return []
   return old.sha256 === given.sha256 ? given.objects : old.objects
 }
 
-/** Rejects an app name derived from the file name if the manifest's objects suggest that the user means another app. */
+/**
+ * Throws if the app name that was derived from the manifest's file name is probably a mistake, for example if an app
+ * with that name exists but has no objects in common with the manifest.
+ */
 function refuseMistakenName(
   name: string,
   given: GivenManifest,
@@ -189,7 +191,7 @@ function refuseMistakenName(
   if (isOther)
     throw new UsageError(
       `an app named ${name} already exists, and has no objects in common with this manifest`,
-      `for a second app choose another --name; \`--name ${name}\` replaces the existing app, and deletes its objects`,
+      `to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined
   if (owner !== undefined)

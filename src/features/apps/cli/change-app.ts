@@ -48,7 +48,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
   )
 }
 
-/** Looks the app's objects up in Kubernetes. */
+/** Returns the app's report, extended with the objects that were deleted or taken over by another app. */
 export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
   const apps = await context.connect(options).routes(APP_ROUTES).apps({ check: app.name })
   const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
@@ -57,7 +57,7 @@ export async function checked(app: AppReport, options: AppOptions, context: Cont
 
 export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
-/** Shows the warnings and asks for confirmation. They are also printed with --yes or without a terminal. */
+/** Shows the warnings and asks for confirmation. The warnings are printed even with --yes or without a terminal. */
 export async function warnAndAsk(
   warnings: readonly string[],
   options: AppOptions,
@@ -89,7 +89,7 @@ export async function sendManifest(
   await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
 }
 
-/** Has the leader validate a manifest change for a dry run. Kubernetes may still reject the objects later. */
+/** Asks the leader to validate a manifest change as a dry run. Kubernetes may still reject the objects later. */
 export const requireManifestAccepted = (
   name: string,
   sha256: string,
@@ -104,7 +104,7 @@ const changedMeanwhile = (name: string): CliError =>
     'see `muster app list`, and run the command again',
   )
 
-/** Waits until Kubernetes applies or rejects the manifest. The timeout error quotes `doing`. */
+/** Waits until Kubernetes applies or rejects the manifest. `doing` describes the operation in the timeout error. */
 export async function settled(
   { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
   doing: string,
@@ -124,10 +124,10 @@ export async function settled(
         throw error
       })
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
-    // If this manifest version was listed and is now gone, someone replaced it. If it was never listed, keep waiting.
+    // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
     if (app !== null && app.state !== 'pending') return app
-    if (app?.reason != null && app.reason !== last?.reason) context.remark(`not yet: ${app.reason}`)
+    if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
   }

@@ -42,13 +42,13 @@ export async function manifestFrom(
       'check that the checksum is for this version of the manifest',
     )
   const reading = readManifest(bytes, label)
-  if (reading.kind === 'fault') throw new UsageError(reading.message, reading.hint)
+  if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
   if (reading.objects.length === 0)
     throw new UsageError(
       `${label} contains no Kubernetes objects`,
       'to delete an app, use `muster app remove NAME`',
     )
-  for (const { message, hint } of reading.warnings) context.remark(`warning: ${message} (${hint})`)
+  for (const { message, hint } of reading.warnings) context.printNote(`warning: ${message} (${hint})`)
   return {
     fileName,
     text: reading.text,
@@ -74,7 +74,7 @@ function urlOf(source: string, checksum: string | undefined): URL {
     )
   if (url.protocol === 'http:' && checksum === undefined)
     throw new UsageError(
-      'a download over http:// can be modified in transit',
+      'an http:// URL requires a checksum, because the download can be modified in transit',
       'add --checksum with the SHA-256 of the file, or use https://',
     )
   return url
@@ -95,7 +95,9 @@ function checksumOf(value: string, fileName: string): string {
   )
 }
 
-/** Reads a file or pipe. It stops just past the size limit, so that the manifest parser reports the excess. */
+/**
+ * Reads a file or pipe. Reading stops just past the size limit, so that the parser can reject an oversized manifest.
+ */
 async function read(source: string, label: string, { io }: Context): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   let length = 0

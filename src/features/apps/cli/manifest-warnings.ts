@@ -19,7 +19,8 @@ import {
 import { appObjectOf } from './manifest-source.ts'
 
 /**
- * Warns about objects that new settings would delete. Only the content of local manifests (`brought`) is known here.
+ * Warns about Kubernetes objects that would be deleted because the new settings change or remove a manifest.
+ * @param brought the new manifests that are local files; the content of other new manifests is unknown
  */
 export async function manifestWarnings(
   current: ClusterSettings,
@@ -53,7 +54,7 @@ export async function manifestWarnings(
       const after = objectsOf(successor.sha256)
       if (before === null) return [unknownDeletions(name)]
       if (after === null)
-        return [`Objects of ${name} that its new manifest lacks are deleted, with their volumes.`]
+        return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
       const app = apps.find((each) => each.name === name)
       return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
     }

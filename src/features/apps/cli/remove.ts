@@ -56,7 +56,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     const names = apps.map((each) => each.name)
     const hint =
       names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
-    throw new CliError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
+    throw new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
   }
   const others = apps.filter((each) => each !== app)
   const heading = `Kubernetes deletes the objects of ${name}:`
@@ -75,7 +75,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   if (options.dryRun) return print(`${name} would be removed`, warnings)
   await warnAndAsk(warnings, options, context)
   if (app.sha256 !== NO_OBJECTS_SHA256) await sendManifest(name, NO_OBJECTS, app.sha256, options, context)
-  context.remark(`Waiting for Kubernetes to delete the objects of ${name}.`)
+  context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const doing = `deleted the objects of ${name}`
   const { state, reason } = await settled({ name, sha256: NO_OBJECTS_SHA256 }, doing, options, context)
   if (state === 'refused')

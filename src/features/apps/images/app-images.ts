@@ -171,5 +171,8 @@ export class AppImages {
   }
 }
 
-/** The CRI plugin also lists each image under its ID. That entry keeps the layers unless it is deleted too. */
+/**
+ * Whether this is the extra entry that containerd lists under an image's ID. Layers are freed only once it is deleted
+ * too.
+ */
 const isId = ({ name }: StoredImage): boolean => name.startsWith('sha256:')

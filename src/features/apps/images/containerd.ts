@@ -63,8 +63,8 @@ export function localContainerd(
       })),
     used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
     async import(path, { sha256, images }) {
-      // Skip unpacking: the first pod unpacks the image with the right snapshotter (see also
-      // power-cut/synced-images.ts).
+      // Import the image without unpacking its layers. containerd unpacks them when the first pod starts, and then uses
+      // the snapshotter that is configured for Kubernetes. power-cut/synced-images.ts makes that step durable.
       await ctr('images', 'import', '--no-unpack', path)
       for (const name of images) await ctr('images', 'label', name, PINNED, `${ARCHIVE}=${sha256}`)
     },

@@ -57,7 +57,7 @@ export function addSnapshotImport(snapshot: Command, context: Context): void {
 }
 
 async function importK3s(named: string | undefined, options: Options, context: Context): Promise<void> {
-  const { io, remark } = context
+  const { io, printNote } = context
   const token =
     options.tokenFile === undefined
       ? configuredToken(options.config ?? [], context)
@@ -77,7 +77,7 @@ async function importK3s(named: string | undefined, options: Options, context: C
     token,
     data,
     program: options.k3s === undefined ? null : resolve(options.k3s),
-    onCopy: () => remark('k3s is converting a copy of its data to etcd, which can take several minutes'),
+    onCopy: () => printNote('k3s is converting a copy of its data to etcd, which can take several minutes'),
   })
   const { version, keys, needed, files, renamed } = made
   if (options.json) context.printJson({ file, version, keys, distribution: needed, files, renamed })
@@ -111,7 +111,7 @@ function fileLines({ files }: ExistingBackup, server: string): string[] {
     '',
     ...(files.some(isMoved)
       ? [
-          `   Step 2 moves ${server} away: copy those in it to /etc/rancher/k3s, and change their arguments.`,
+          `   Step 2 moves ${server} away: copy the listed files that are in it to /etc/rancher/k3s, and update the arguments.`,
           '',
         ]
       : []),

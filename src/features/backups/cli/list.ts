@@ -35,8 +35,9 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const found = await context.connect(options).routes(BACKUP_ROUTES).backups()
   if (options.json) return context.printJson(found)
   const { terminal, io } = context
-  const rows = plainly(found.backups).map((backup) => row(backup, io.now()))
-  const [header = '', ...lines] = table(['name', 'made', 'size', 'of', 'verified', 'on'], rows)
+  const own = (await context.connect(options).status()).cluster.id
+  const rows = plainly(found.backups).map((backup) => row(backup, own, io.now()))
+  const [header = '', ...lines] = table(['name', 'made', 'size', 'of', 'verified', 'on', 'cluster'], rows)
   const servers = found.silent.filter(({ why }) => why === ONLY_SERVERS).map(({ name }) => name)
   const silent = found.silent.filter(({ why }) => why !== ONLY_SERVERS)
   if (rows.length > 0) context.print([terminal.faint(header), ...lines].join('\n'))
@@ -53,7 +54,11 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   for (const { name, why } of silent) context.print(plain(`${name} does not answer: ${why}`))
 }
 
-function row({ name, at, bytes, kind, version, places }: BackupDocument, now: Date): string[] {
+function row(
+  { name, at, bytes, kind, version, places, network, cluster }: BackupDocument,
+  own: string | null,
+  now: Date,
+): string[] {
   const verified = places.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()
   const newest = verified.at(-1)
   return [
@@ -63,5 +68,6 @@ function row({ name, at, bytes, kind, version, places }: BackupDocument, now: Da
     [kind, ...(version === null ? [] : [version])].join(' '),
     newest === undefined ? 'never' : `${ageText(newest, now)} ago`,
     places.map((place) => place.name).join(', '),
+    cluster === own ? 'this cluster' : `other: ${network} ${cluster.slice(0, 8)}`,
   ]
 }

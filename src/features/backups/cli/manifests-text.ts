@@ -5,7 +5,7 @@ import type { TakeoverDocument } from '../api.ts'
 
 const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 
-/** Returns the lines to show. `isKept` is true if the user passed --keep-manifests. */
+/** Describes the manifest changes of a restore. `isKept` is true if the user passed --keep-manifests. */
 export function manifestsText({ manifests, isKnown, present }: TakeoverDocument, isKept: boolean): string[] {
   const presently = ({ name }: Manifest): Manifest | undefined => present.find((one) => one.name === name)
   const changed = manifests.filter((one) => ![undefined, one.sha256].includes(presently(one)?.sha256))
@@ -15,12 +15,12 @@ export function manifestsText({ manifests, isKnown, present }: TakeoverDocument,
     const others = [...changed, ...dropped]
     if (others.length === 0) return []
     return [
-      `warning: ${namesOf(others)} will be applied to the restored data, which may have come from another version. Restored objects that are not in the current manifests are deleted, with their volumes`,
+      `warning: ${namesOf(others)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
     ]
   }
   if (!isKnown && dropped.length > 0)
     return [
-      `this backup does not contain its manifests, and another version of one would delete restored objects, with their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects stay; afterwards use \`muster app apply FILE\`, but with no file that is older than the backup`,
+      `this backup does not contain its manifests, and applying different versions could delete restored objects and their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects are kept. After the restore, run \`muster app apply FILE\` with manifests that are at least as new as the backup`,
     ]
   return [
     ...(changed.length === 0

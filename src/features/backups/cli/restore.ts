@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { volumeLines } from '../../../cli/framework/affected-volumes.ts'
+import { readClusterVolumes, VOLUMES_UNKNOWN } from '../../../cli/framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -23,7 +23,9 @@ import { k3sVersion } from '../../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../../core/plan/backup.ts'
 import { stepError } from '../../../core/plan/revisions.ts'
 import { restoreLines } from '../../../core/status/apps/volumes.ts'
-import type { BackupDocument } from '../api.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import type { BackupDocument, TakeoverDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
 import { keyCountText, originText } from './backup-text.ts'
 import { manifestsText } from './manifests-text.ts'
@@ -45,10 +47,8 @@ The backup's manifests replace the cluster's manifests. If the backup does not i
 applying the current ones, because they could delete restored objects. The restore is rejected if --cluster-cidr,
 --service-cidr or --secrets-encryption differs between the cluster and the backup.
 
-After the loss of all machines, form a new cluster and restore from a file or the S3 bucket. The new cluster keeps its
-own machines, roles and addresses. A token from \`muster token pin\` or \`muster token rotate\` cannot form a cluster,
-so generate a new token in that case, and pass the old token with --token-file. Each volume is then restored from the
-backup folder or bucket before its app starts.
+All pods restart. The cluster keeps its settings, operator keys and uploaded images. To restore those too, as after the
+loss of all machines, use \`muster snapshot recover\`.
 ${COMMAND_HELP}
 
 Examples:
@@ -77,9 +77,8 @@ async function restore(from: string, options: Options, context: Context): Promis
   if (options.yes !== true) requireTerminalOrYes(context.io)
   const token = options.tokenFile === undefined ? null : await tokenOfFile(options.tokenFile, context)
   const client = context.connect(options)
-  const isFile = !from.startsWith('s3://') && (from.includes('/') || existsSync(from))
   const answer = await client.routes(BACKUP_ROUTES).openBackup({
-    from: isFile ? resolve(from) : from,
+    from: backupArgument(from),
     token: token && encodeToken(token),
   })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
@@ -87,35 +86,56 @@ async function restore(from: string, options: Options, context: Context): Promis
   const status = await client.status()
   const { self, distribution } = status
   const step = versionStep(backup.version, distribution.version)
-  if (step !== null) context.remark(step)
+  if (step !== null) context.printNote(`warning: ${step}`)
   const isKept = options.keepManifests === true
   const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
-  for (const note of remarks) context.remark(plain(note))
-  const manifestsDiffer = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
-  const manifests = manifestsDiffer
-    ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] }
-    : {}
-  const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
-  const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
-  if (options.yes === true) for (const line of volumes) context.remark(line)
-  const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
+  for (const note of remarks) context.printNote(plain(note))
+  const command = restoreCommand(self.id, backup, takeover, isKept)
+  const volumes = await keptVolumeLines(client, status, backup)
+  if (options.yes === true) for (const line of volumes) context.printNote(line)
+  const question = [restoreQuestion(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(`${plain(message)}\n${FOLLOW}`)
 }
 
+/** Describes what a restore in the same cluster does to the existing volumes. */
+export async function keptVolumeLines(
+  client: DaemonClient,
+  status: StatusDocument,
+  { at }: BackupDocument,
+): Promise<string[]> {
+  const volumes = await readClusterVolumes(client, status)
+  return volumes === null ? [VOLUMES_UNKNOWN] : restoreLines(volumes, Date.parse(at))
+}
+
+/** Makes the path of a backup file absolute, and leaves a backup's name or URL unchanged. */
+export const backupArgument = (from: string): string =>
+  !from.startsWith('s3://') && (from.includes('/') || existsSync(from)) ? resolve(from) : from
+
+export function restoreCommand(
+  node: string,
+  { id }: BackupDocument,
+  takeover: TakeoverDocument | undefined,
+  keepsManifests: boolean,
+) {
+  const command = { verb: 'restore', node, backup: digest(id) } as const
+  if (takeover === undefined || isSameSet(takeover.manifests, takeover.present)) return command
+  return { ...command, manifests: [...(keepsManifests ? takeover.present : takeover.manifests)] }
+}
+
 const FOLLOW =
-  'Follow it with `muster status --watch`, or wait for its end with `muster status --wait ready --timeout 15m`.'
+  'Follow the restore with `muster status --watch`, or wait for it with `muster status --wait ready --timeout 15m`.'
 
 /** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
-function versionStep(made: string | null, running: string | null): string | null {
+export function versionStep(made: string | null, running: string | null): string | null {
   if (made === null || running === null || stepError(made, running) === null) return null
   const isNewer = (k3sVersion(made)?.minor ?? 0) > (k3sVersion(running)?.minor ?? 0)
   const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'
-  return `warning: ${made} made this backup, and ${running} runs here. Kubernetes can only read what its own minor version wrote, or the one before: ${fix}`
+  return `${made} made this backup, and ${running} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`
 }
 
-const questionOf = (backup: BackupDocument, now: Date): string =>
-  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. What was written to it since is lost, and the datastore is down for some minutes.`
+export const restoreQuestion = (backup: BackupDocument, now: Date): string =>
+  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. All changes since that backup will be lost, and the datastore will be down for several minutes.${backup.kind === 'etcd' ? '' : ' All pods restart.'}`

@@ -62,7 +62,7 @@ export async function saveBackup(
   const [first] = missing
   if (first === undefined) return backup
   const lacking = missing.map((place) => `not on ${place.name}: ${place.why}`).join('; ')
-  const hint = `${first.hint}; then muster copies the backup there by itself`
+  const hint = `${first.hint}; muster then copies the backup automatically`
   throw new CliError('MUSTER_E_REFUSED', `${savedText(backup)}; ${lacking}`, hint, { backup, missing })
 }
 

@@ -8,7 +8,7 @@ const DAY_MS = 86_400_000
  * How many event-triggered backups are retained, by trigger. The trigger is also the prefix of the backup's name. With
  * three, the state before a bad change is still available after an attempted fix and a rollback.
  */
-const KEPT_OF = { 'before-change': 3, 'new-volume': 3 } as const
+const KEPT_OF = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
 export type Occasion = keyof typeof KEPT_OF
 export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
 
@@ -26,9 +26,9 @@ export interface BackupSeen {
 /**
  * How long each server gets to save a due backup before the next server tries. This is enough for a large datastore.
  */
-export const BACKUP_TURN_MS = 5 * 60_000
-/** A due backup counts as overdue after this time, in which the servers have had one or two attempts each. */
-export const BACKUP_LATE_MS = 6 * BACKUP_TURN_MS
+export const BACKUP_WINDOW_MS = 5 * 60_000
+/** The grace period before a scheduled backup is reported as overdue. It gives each server one or two attempts. */
+export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
   // Intervals count from the Unix epoch, so that all servers compute the same times.
@@ -38,7 +38,7 @@ export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number 
 
 /** Returns the verified backups, except those that a wrong clock dated in the future. */
 const counted = (seen: readonly BackupSeen[], now: number): BackupSeen[] =>
-  seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_TURN_MS)
+  seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_WINDOW_MS)
 
 const newestOf = (seen: readonly BackupSeen[], now: number): number =>
   Math.max(...counted(seen, now).map(({ at }) => at), Number.NEGATIVE_INFINITY)
@@ -59,7 +59,7 @@ export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], 
  * different server goes first for each backup.
  * @param since the time at which this daemon started
  */
-export function isOwnTurn(
+export function isOwnWindow(
   { everyMs }: BackupSchedule,
   due: number,
   since: number,
@@ -70,12 +70,12 @@ export function isOwnTurn(
   const order = [...servers].sort(compareText)
   const first = Math.floor(due / everyMs) % Math.max(1, order.length)
   const place = (order.indexOf(self) - first + order.length) % Math.max(1, order.length)
-  return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_TURN_MS
+  return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_WINDOW_MS
 }
 
 /**
- * Whether this server uploads a backup. The server that saved it does if reachable, or else the
- * first reachable by name.
+ * Whether this server is responsible for uploading a backup. Normally the server that saved the backup uploads it. If
+ * that server is unreachable, the first reachable server in name order takes over.
  */
 export function sendsBackup(
   maker: string,
@@ -111,7 +111,8 @@ export function overdueMs(
   since: number,
   now: number,
 ): number | null {
-  // Check the latest scheduled time whose grace period is over. With short intervals, the very latest is never overdue.
+  // Check the most recent scheduled time whose grace period has ended. Checking only the last scheduled time would
+  // never report an overdue backup if the interval is shorter than the grace period.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
   const newest = newestOf(seen, now)
   return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest

@@ -26,7 +26,8 @@ export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   /** The settings that the new cluster needs to use the imported datastore, or null if they are unknown. */
   readonly needed: NeededSettings | null
   /**
-   * Whether the old k3s server's arguments were found. If not, `needed` has only the setting for Secrets encryption.
+   * Whether the command-line arguments of the imported k3s server were found. Without them, the only setting that
+   * muster can derive for the new cluster is whether Secrets are encrypted.
    */
   readonly isComplete: boolean
   /** The files that the imported k3s arguments refer to, such as an audit policy. */

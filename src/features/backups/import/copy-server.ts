@@ -22,7 +22,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     if (!['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) throw error
     throw new BackupError(
       `${server} cannot be copied: ${errorText(error)}`,
-      'if the path is a link, mount the disk that it points to; otherwise run this on a working server of the old cluster',
+      'if the path is a symlink, mount the disk that it points to. Otherwise, run this command on a working server of the old cluster',
     )
   }
   const entries = await readdir(copy, { recursive: true, withFileTypes: true })

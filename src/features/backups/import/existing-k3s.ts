@@ -56,7 +56,7 @@ const URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
 /** The node IP of the temporary k3s. It cannot be 127.0.0.1, because etcd would bind that address twice. */
 const ADDRESS = '127.0.0.2'
 const POLL_MS = 500
-/** Converting 100,000 keys takes minutes. k3s exits by itself after 15 minutes without an API server. */
+/** The timeout for converting SQLite to etcd. It is just above the 15 minutes after which k3s itself gives up. */
 const CONVERSION_MS = 16 * 60_000
 const PROGRAM_MS = 60_000
 const END_MS = 30_000
@@ -124,7 +124,10 @@ function programOf({ data, work, program, path }: ExistingK3s): Promise<Installe
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }
 
-/** Saves a snapshot, after deleting the key prefixes in `dropped`. Pass prefixes only for a copy of the data. */
+/**
+ * Saves an etcd snapshot.
+ * @param dropped key prefixes to delete from etcd first; pass none unless etcd runs on a temporary copy of the data
+ */
 async function takeSnapshot(
   server: string,
   path: string,
@@ -197,7 +200,8 @@ const flagsIn = (copy: string): string[] => [
     '--disable-cloud-controller',
     '--disable=servicelb',
   ],
-  // This flag stores the encryption key in the datastore, where other servers need it to read the Secrets.
+  // If the imported cluster encrypts Secrets, pass --secrets-encryption. k3s then saves the encryption key in the
+  // datastore, from which the new cluster's servers read it.
   ...(existsSync(join(copy, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
 ]
 

@@ -44,8 +44,9 @@ export type NeededSettings = Partial<Pick<KubernetesSettings, 'flannel' | 'regis
 }
 
 /**
- * Matches flags that are not carried over, because they are per machine, secret, or handled differently by muster. Any
- * other flag may matter to the data: for example, Services have addresses from the old CIDR.
+ * Matches the k3s flags that are not copied from an imported cluster, because they are per machine, secret, or handled
+ * differently by muster. Other flags are copied because the data may depend on them, as Service addresses depend on
+ * --service-cidr.
  */
 const LEFT_OUT = /^(?:node-|etcd-|vpn-|write-kubeconfig|debug$|v$|vmodule$|log$|alsologtostderr$)/
 
@@ -83,7 +84,10 @@ interface Flag {
   readonly value: string | null
 }
 
-/** Parses the flags. k3s splits `--name=value` into two words, so a word with `=` is a value even if it has dashes. */
+/**
+ * Parses k3s' recorded arguments into flags. k3s records `--name=value` as two words, so any word that still contains
+ * `=` is a value, even if it starts with dashes.
+ */
 function flagsOf(args: readonly string[]): Flag[] {
   const flags: Flag[] = []
   for (const [i, arg] of args.entries()) {

@@ -28,7 +28,7 @@ export interface MakeBundleOptions {
   readonly now: () => Date
   onProgress(part: BundlePart, bytes: number, size: number | null): void
   onPart(part: BundlePart, size: number): void
-  /** Reports a part that failed. The other parts are still downloaded. */
+  /** Called if one of the bundle's files cannot be fetched. The remaining files are still downloaded. */
   onError(part: BundlePart, failure: PartError): void
 }
 
@@ -47,7 +47,7 @@ export async function makeBundle(
 ): Promise<BundleManifest> {
   const { output, signal, now } = options
   const at = now().toISOString()
-  // Reject invalid names before the downloads.
+  // Build a throwaway bundle manifest to validate the file names, so that an invalid name fails before any download.
   manifestOf(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
   refuseExisting(output)
   const work = `${output}.parts`
@@ -121,8 +121,7 @@ function manifestOf(
   )
 }
 
-const AGAIN =
-  'fix this error, then run the same command again: it continues with the files that it already has'
+const AGAIN = 'fix this error, then run the same command again: files that were already downloaded are reused'
 
 interface BuildContext extends MakeBundleOptions {
   readonly work: string
@@ -185,7 +184,7 @@ async function download(
     { sha256, size: null, url, name: part.name.slice(0, 128) },
     {
       signal: AbortSignal.any([signal, abort.signal]),
-      // Fail at the first problem, because the content store would retry forever while the user waits.
+      // Abort the download at the first error, because it would otherwise be retried forever while the user waits.
       progress: ({ bytes, size, problem }) => {
         if (problem === null) options.onProgress(part, bytes, size)
         else abort.abort(new ContentError(problem.code, problem.message, AGAIN))

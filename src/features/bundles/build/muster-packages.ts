@@ -1,6 +1,7 @@
 /**
- * Adds muster itself to a bundle. It uses this release's packages if they are next to the configuration, and otherwise
- * packs the local installation if the architecture matches.
+ * Adds muster's own installation packages to an offline bundle. It looks for this release's packages in the directory
+ * of the configuration file. If there are none, it archives the locally installed muster, provided that its CPU
+ * architecture matches the bundle's.
  */
 
 import { createWriteStream, existsSync } from 'node:fs'
@@ -14,7 +15,7 @@ import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Maps GOARCH names to the architecture names of muster's tarballs. */
-const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+const CPU_ARCHITECTURES: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 
 export interface PackageSearch {
   readonly version: string
@@ -30,9 +31,9 @@ export function musterParts({ version, architectures, folders, program }: Packag
   const parts: BundlePart[] = []
   const remarks: string[] = []
   for (const arch of architectures) {
-    const processor = PROCESSORS[arch]
-    if (processor === undefined) continue
-    const tarball = `muster-${version}-linux-${processor}.tar.gz`
+    const cpu = CPU_ARCHITECTURES[arch]
+    if (cpu === undefined) continue
+    const tarball = `muster-${version}-linux-${cpu}.tar.gz`
     const part = (file: string, from: BundlePart['from']): BundlePart => ({
       what: 'muster',
       name: file,
@@ -50,14 +51,14 @@ export function musterParts({ version, architectures, folders, program }: Packag
     const prefix = arch === ownArchitecture() ? prefixOf(program) : null
     if (prefix === null) {
       remarks.push(
-        `muster itself is missing for ${arch}: put ${tarball} beside the configuration, or name its folder with --from`,
+        `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,
       )
       continue
     }
     parts.push(part(tarball, { kind: 'installed', prefix }))
     if (!existsSync(join(prefix, 'lib/muster/carried')))
       remarks.push(
-        `the bundle gets muster as it is installed here, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
+        `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
   }
   return { parts, remarks }

@@ -52,7 +52,7 @@ export function partsOf(
     ...(k3s.artefacts.length > 0
       ? []
       : [
-          `${kind} itself is missing: ${kind === 'k3s' ? 'add --k3s, ' : ''}name it in distribution.version and download, or put it on each machine`,
+          `${kind} itself is missing: ${kind === 'k3s' ? 'add --k3s, ' : ''}set distribution.version and distribution.download, or install it on each machine`,
         ]),
     ...(images.length > 0
       ? []
@@ -62,7 +62,7 @@ export function partsOf(
     ...(kubevip === null || images.length === 0
       ? []
       : [
-          `one of the archives must contain ${kubevip.image}:${kubevip.version}, which provides ${kubevip.eip}`,
+          `one of the archives must contain ${kubevip.image}:${kubevip.version}, which provides the virtual IP ${kubevip.eip}`,
         ]),
   ]
   const parts = [
@@ -111,7 +111,7 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
     ...unnamed('etcd', etcd, architectures),
     ...(etcd.length > 0
       ? []
-      : ['etcd itself is missing: name it in distribution.download, or install it on each machine']),
+      : ['etcd itself is missing: set distribution.download, or install it on each machine']),
   ]
   const parts = programsFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
     // Put the architecture into the file name, because a mirror may use the same name for all architectures.
@@ -144,7 +144,7 @@ const programsFor = (artefacts: Artefacts, architectures: readonly string[]): Ar
 const unnamed = (kind: string, artefacts: Artefacts, architectures: readonly string[]): string[] =>
   architectures
     .filter((arch) => artefacts.length > 0 && !artefacts.some((each) => each.arch === arch))
-    .map((arch) => `${kind} for ${arch} is missing: distribution.download does not name it`)
+    .map((arch) => `${kind} for ${arch} is missing: distribution.download has no entry for that architecture`)
 
 /** Parses an OS image argument, which is a local path or any form that `muster upgrade` accepts. */
 export function systemPart(word: string, architectures: readonly string[]): BundlePart | null {

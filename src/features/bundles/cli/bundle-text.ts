@@ -46,7 +46,7 @@ export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
 
 const shown = (word: string): string => shellWord(plain(word))
 
-/** Groups images into releases: the nth image of each architecture belongs to the nth release. */
+/** Groups a bundle's OS images into sets for one upgrade each, with at most one image per CPU architecture. */
 function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
   const releases: BundledFile[][] = []
   for (const file of systems) {
@@ -63,8 +63,8 @@ function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
 const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
 
 /**
- * Returns the `muster upgrade` arguments for a bundle's OS images. Images for several architectures are given as URLs
- * with checksums. Machines find them in the bundle by checksum, and do not download them.
+ * Returns the `muster upgrade` arguments for a bundle's OS images: `bundle:NAME` for a single image, and otherwise
+ * `ARCH=URL@sha256:…` for each image. The URLs work offline, because machines look up the checksum in the bundle first.
  */
 function wordsOf(images: readonly BundledFile[]): string[] {
   const [first, ...more] = images

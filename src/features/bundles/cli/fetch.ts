@@ -60,7 +60,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   const file = resolve(options.output ?? name)
   const there = await checksumOf(file)
   if (there === null) await download({ name, sha256 }, file, context, options)
-  // Accept an identical existing file, because users rerun the whole command line after a failed installation.
+  // Accept an existing file with the same checksum, so that users can rerun `bundle fetch` after a failed installation.
   else if (there !== sha256)
     throw new CliError(
       'MUSTER_E_REFUSED',

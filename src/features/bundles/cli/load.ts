@@ -43,7 +43,7 @@ export function addBundleLoad(bundle: Command, context: Context): void {
 async function load(file: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
   const client = context.connect(options)
   const status = await client.status()
-  context.remark(`verifying and storing ${file}, which can take several minutes`)
+  context.printNote(`verifying and storing ${file}, which can take several minutes`)
   const answer = await client.routes(BUNDLE_ROUTES).loadBundle({ path: resolve(file) })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { bundle } = answer

@@ -8,7 +8,7 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { ARCHES } from '../../../config/cluster/k3s.ts'
 import { inManual } from '../../../config/manual.ts'
-import { type NodeConfig, readConfig } from '../../../config.ts'
+import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
 import { withRelease } from '../../../tools/system/k3s-release.ts'
@@ -55,11 +55,11 @@ export function addBundleMake(bundle: Command, context: Context): void {
     .argument('[config...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .summary('download what a cluster needs into one file')
     .description('Downloads everything that air-gapped machines need into one bundle file.')
-    .option('--k3s', 'include the official release of k3s, if the configuration names no download')
-    .option('--os <image>', 'also include this operating system; can be repeated', collectValues)
+    .option('--k3s', 'include the official k3s release if the configuration specifies no download')
+    .option('--os <image>', 'also include this OS image; can be repeated', collectValues)
     .option(
       '--arch <arch>',
-      'only for this architecture, such as amd64; can be repeated (default: all in the configuration)',
+      'include only this architecture, such as amd64; can be repeated (default: all in the configuration)',
       collectValues,
     )
     .option(
@@ -76,15 +76,15 @@ export function addBundleMake(bundle: Command, context: Context): void {
 }
 
 async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
-  const { io, remark, terminal, end } = context
+  const { io, printNote, terminal, end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
-  const origin = { caFile: config.origin.caFile, env: config.origin.proxies.reveal() }
+  const origin = originOptionsOf(config)
   const architectures = architecturesIn(options)
   const leaving = io.leaving()
   if (options.k3s && config.settings.cluster.distribution !== 'k3s')
     throw new UsageError(
-      `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
+      `--k3s is only valid for k3s clusters, but distribution.kind is ${config.settings.cluster.distribution}`,
       'omit --k3s, and specify the release in distribution.download',
     )
   const cluster = options.k3s
@@ -98,7 +98,7 @@ async function make(files: readonly string[], options: Options, context: Context
     folders,
     program: process.argv[1] ?? '',
   })
-  for (const each of remarks) remark(each)
+  for (const each of remarks) printNote(each)
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))
   const progress = progressOn(context)
@@ -116,12 +116,12 @@ async function make(files: readonly string[], options: Options, context: Context
         progress(`${name}: ${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
       onPart: ({ name, arch }, size) => {
         progress('')
-        remark(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
+        printNote(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
       },
       onError: (_, { message, hint }) => {
         progress('')
-        remark(`${terminal.bad('missing:')} ${message}`)
-        remark(`  hint: ${hint}`)
+        printNote(`${terminal.bad('missing:')} ${message}`)
+        printNote(`  hint: ${hint}`)
       },
     },
   ).catch((error: unknown) => {
@@ -130,14 +130,14 @@ async function make(files: readonly string[], options: Options, context: Context
   })
   if (bundle === null) {
     progress('')
-    remark('interrupted: run the same command again to continue')
+    printNote('interrupted: run the same command again to continue')
     return end(EXIT.failed)
   }
   if (options.json) return context.printJson({ file: output, bundle, remarks })
   context.print(bundleTable(bundle).join('\n'))
   context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
   if (bundleBytes(bundle) > FAT_MAX)
-    remark('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
+    printNote('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
 }
 
 /** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */
@@ -180,7 +180,7 @@ function partsToBundle(
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
-    `add --k3s, or set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
+    `add --k3s, or set version, download and images in the distribution section; see ${inManual('config/offline.yaml')} for an example`,
   )
 }
 

@@ -35,7 +35,7 @@ export function actionLinks(base: string): DashboardActions {
 function forCluster({ cluster, distribution, rollout, beside }: StatusDocument): Link[] {
   if (cluster.id === null) return []
   const backup: Link[] = distribution.kind === 'none' ? [] : [['snapshot save', 'back up the datastore']]
-  // Offer the rollback of a finished OS upgrade here, because the dashboard no longer shows that rollout's own buttons.
+  // Add a rollback button for a finished OS upgrade, because the dashboard hides a rollout's controls once it is done.
   const done = [rollout, beside].find(
     (one) => one !== null && rolloutKind(one) === 'os' && one.state === 'done' && !one.isBack,
   )

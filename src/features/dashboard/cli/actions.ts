@@ -72,8 +72,8 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        // Tolerate an inconclusive volume check here, or the user could never reach the form's
-        // --allow-unchecked checkbox.
+        // Set `allowUnchecked` while building the confirmation form. Otherwise a safety check that cannot be completed
+        // would throw here, and the user would never see the form's checkbox for overriding that check.
         await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
       execute: (by) =>
@@ -87,7 +87,10 @@ const actionOf = ({
   },
 })
 
-/** Extends the rollback action to revert a settings change, if that was rolled out after the last OS upgrade. */
+/**
+ * Wraps the dashboard's rollback action, which normally reverts the last OS upgrade. If a settings change was rolled
+ * out more recently, the wrapped action reverts that change instead.
+ */
 const rollback = (action: DashboardAction): DashboardAction => ({
   ...action,
   async prepare(given, options, context) {

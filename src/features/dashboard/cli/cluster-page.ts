@@ -33,7 +33,7 @@ const ID = /^[0-9a-f-]{36}$/
 
 interface ActionResult {
   title: string
-  /** Null while the action is running. */
+  /** The action's rendered result, or null while the action is running. */
   result: Html | null
 }
 /** Action results by form ID, so that submitting a form twice runs its action only once. */
@@ -51,7 +51,7 @@ export interface ClusterPage {
 
 /** How long the volume list is cached, so that Kubernetes is not queried on every 2 s refresh of the dashboard. */
 const VOLUMES_CACHE_MS = 10_000
-/** The timeout for listing volumes. It must be below 5 s, after which the browser reports the daemon as unreachable. */
+/** The timeout for listing volumes. Keep it below 5 s, because a slower refresh shows the daemon as unreachable. */
 const VOLUMES_TIMEOUT_MS = 4_000
 const volumesByCluster = new Map<string, Promise<Listing | null>>()
 

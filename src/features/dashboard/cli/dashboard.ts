@@ -58,7 +58,7 @@ async function serveDashboard(
   { cluster }: { readonly cluster?: string },
   context: Context,
 ): Promise<void> {
-  const { io, print, remark } = context
+  const { io, print, printNote } = context
   const port = portOf(options)
   const leaving = io.leaving()
   const isNamed =
@@ -69,7 +69,9 @@ async function serveDashboard(
   context.keyFor(options)
   if (!isList) await context.connect(options).status()
 
-  const guard = guardForOneBrowser(() => remark(`to sign in from another browser: ${guard.address(opened)}`))
+  const guard = guardForOneBrowser(() =>
+    printNote(`to sign in from another browser: ${guard.address(opened)}`),
+  )
   if (isList) addClusters(guard, options, leaving, context)
   else {
     const { path: base, token } = guard
@@ -90,7 +92,7 @@ async function serveDashboard(
   }
   const opened = (server.address() as AddressInfo).port
   print(guard.address(opened))
-  remark('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
+  printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
   if (!leaving.aborted) await once(leaving, 'abort')
   await closeGently(server)
 }

@@ -114,7 +114,8 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
   const ended = new AbortController()
   const showPrompt = async (): Promise<void> => {
     const endMs = performance.now() + seconds * 1_000
-    // Poll for the mapped device, because another process may unlock the disk with the recovery key.
+    // Show the prompt until the unlocked disk appears in /dev/mapper. Polling also detects that another process has
+    // unlocked the disk with the recovery key.
     for (
       let shown = '';
       !existsSync(MAPPED) && performance.now() < endMs && !ended.signal.aborted;

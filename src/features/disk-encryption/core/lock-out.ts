@@ -1,4 +1,7 @@
-/** Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22). */
+/**
+ * Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22 of
+ * docs/protocol.md).
+ */
 
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -19,10 +22,10 @@ export const diskReportSchema = z.object({
 export type DiskReport = z.infer<typeof diskReportSchema>
 
 export const CHECK_UNLOCK_SERVERS =
-  'keep the machine powered on until one of its unlock servers is back, or it will need the recovery key; run `muster disk check` on the machine to test them'
+  'keep the machine powered on until one of its unlock servers is back, because a reboot would require the recovery key. To test the unlock servers, run `muster disk check` on the machine'
 
 /**
- * Lists a disk's encryption problems. Unlock servers that are not in `alive` are reported elsewhere, as unreachable.
+ * Lists a disk's encryption problems. Unreachable unlock servers are not listed, because they are reported separately.
  */
 export function diskProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const damaged: HostProblem = {
@@ -44,7 +47,7 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
         code: `disk.unprotected.${name}`,
         severity: 'warning',
         message: `the disk of ${name} is not yet protected: its key is stored on the disk until it is bound to an unlock server${why}`,
-        hint: 'make a server in `disk_encryption.tang` reachable; if none is configured, add another encrypted machine on the same LAN',
+        hint: 'check that a Tang server in `disk_encryption.tang` is reachable. If none is configured, add another encrypted machine on the same LAN to act as the unlock server',
       },
     ]
   if (!keepers.some(({ opens }) => opens)) {
@@ -58,7 +61,7 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
       code: `disk.keeper-fails.${name}`,
       severity: 'warning',
       message: `the disk of ${name} cannot be unlocked by ${names(failing)}${why}`,
-      hint: 'other unlock servers still work; check that the failing one is running, and that cluster members share a LAN with port 7945 open',
+      hint: 'other unlock servers still work. Check that the failing server is running, and that cluster members share a LAN with port 7945 open',
     },
   ]
 }
@@ -66,9 +69,9 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
 export interface MemberDisk {
   readonly id: string
   readonly name: string
-  /** Null if the machine is unreachable, is not encrypted, or has only just started. */
+  /** The machine's disk encryption state. Null if the machine is unreachable, unencrypted or still starting. */
   readonly report: DiskReport | null
-  /** The IDs of the machines for whose disks this machine has a Tang key. Null if this machine did not respond. */
+  /** The IDs of the machines that this machine holds a Tang key for, or null if this machine did not respond. */
   readonly keeps: readonly string[] | null
 }
 
@@ -106,9 +109,10 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
 export type DiskState = DiskReport | 'unencrypted' | 'unknown'
 
 /**
- * Warns about disks that would lose their last unlock server, because their key is then stored on the disk unencrypted.
- * @param remaining the members that stay
- * @param ownDisk shows whether the cluster uses encryption, even if no other machine answers
+ * Warns if removing machines would leave an encrypted disk without an unlock server. muster would then store the disk's
+ * key unencrypted on the disk, so that its machine can still boot.
+ * @param remaining the members that stay in the cluster
+ * @param ownDisk this machine's disk, which shows whether the cluster uses encryption if no other machine responds
  */
 export function departureWarnings(
   remaining: readonly { readonly id: string; readonly name: string; readonly disk: DiskState }[],
@@ -116,7 +120,8 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
-  // Count an external Tang server only if it can unlock the disk, because it may be configured but not yet bound.
+  // Whether an unlock server will still be available after the machines have left. An external Tang server must have
+  // passed its last unlock test, because the disk may not have a key slot for that server yet.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(

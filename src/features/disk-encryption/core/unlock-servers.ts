@@ -22,8 +22,8 @@ export interface Binding {
   /** The unlock server. */
   readonly keeper: UnlockServer
   /**
-   * This machine's node ID when it created the binding (`muster reset` changes the ID). Revoking
-   * that ID voids the binding.
+   * The node ID that this machine had when the LUKS key slot was created. If that ID is revoked, the unlock server
+   * deletes the Tang key that the key slot depends on.
    */
   readonly owner: string
   /** Identifies the unlock server's key that the passphrase is encrypted to. */
@@ -47,9 +47,15 @@ export interface ClusterView {
   readonly tang: readonly UnlockServer[]
 }
 
-/** How many agents a disk uses as unlock servers in addition to the cluster's servers, which may be on another LAN. */
+/**
+ * The maximum number of agents that can unlock an encrypted disk. Agents are used in addition to servers, because
+ * unlocking works only within a LAN and the servers may be on another LAN.
+ */
 const AGENTS_MAX = 3
-/** Above this many bindings, those to unreachable unlock servers are dropped, because LUKS2 has only 32 key slots. */
+/**
+ * If a disk has more Clevis bindings than this, the bindings to unreachable machines are removed. Each binding uses one
+ * of LUKS2's 32 key slots.
+ */
 const BINDINGS_MAX = 16
 
 const whyLeft = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
@@ -72,15 +78,16 @@ export function wantedUnlockServers(
 
 export interface HeaderUpdate {
   /**
-   * Whether the LUKS2 header must hold an unencrypted key. The caller must write that key before removing any key slot.
+   * Whether the LUKS2 header must hold an unencrypted key, because no unlock server can unlock the disk. The caller
+   * must write that key before it removes any key slot, so that the machine can boot after a crash in between.
    */
   readonly hasClearKey: boolean
   readonly drop: readonly Binding[]
 }
 
 /**
- * Decides which bindings to remove from the LUKS2 header, and whether the disk needs an unencrypted key to boot.
- * @param best the binding that has just passed its test, for each unlock server that the disk should use
+ * Decides which Clevis bindings to remove from the LUKS2 header, and whether the disk needs an unencrypted key to boot.
+ * @param best the bindings that have just passed an unlock test, with one binding per unlock server
  */
 export function settle(
   view: ClusterView,
@@ -90,8 +97,9 @@ export function settle(
   const { self, tang, others } = view
   if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
   const isMember = whyLeft(view, self) === undefined
-  // An unlock server that was removed as dead still has its keys. If this machine has also left the cluster, it keeps
-  // the binding to that server, because it can no longer create new bindings.
+  // Whether to drop a Clevis binding because its unlock server has left the cluster. There is one exception: a machine
+  // that is no longer a member cannot create new bindings. It therefore keeps a binding to a server that was removed
+  // for being unreachable, because that server may return with its keys.
   const hasLeft = ({ keeper }: Binding): boolean => {
     const why = whyLeft(view, keeper.id)
     return why === 'dead' ? isMember : why !== undefined
@@ -105,16 +113,17 @@ export function settle(
   const isReplaced = (binding: Binding): boolean =>
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
-  // Only a member may fall back to an unencrypted key on disk, because a machine that has left may
-  // be sold or discarded.
+  // If no Clevis binding remains, the disk key must be stored unencrypted so that the machine can boot. Never do this
+  // on a machine that has left the cluster, because its disk may be sold or discarded.
   const isLockedOut = drop.length === bindings.length && isMember
   return { drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
 /**
- * Whether this unlock server deletes its key for the disk of `owner`. It does if `owner` was revoked, but not if
- * `owner` was only removed, because that machine must still boot to reset or rejoin. An unlock server that has itself
- * left permanently deletes all keys, because it would not learn of later revocations.
+ * Whether this machine must delete the Tang key that unlocks the disk of machine `owner`. There are two cases:
+ *
+ * - `owner` was revoked. A normal removal does not count, because `owner` must still boot to reset or rejoin.
+ * - This machine has left the cluster permanently, so it would not learn of a later revocation.
  */
 export const forgetsKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
   whyLeft(view, owner) === 'revoked' || (whyLeft(view, view.self) ?? 'dead') !== 'dead'

@@ -62,7 +62,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server`,
-      'make another machine a server first, with `muster node promote NAME`; or, to erase the whole cluster, choose the reset in each machine’s boot menu',
+      'make another machine a server first, with `muster node promote NAME`. To erase the whole cluster instead, select the reset entry in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
@@ -70,10 +70,10 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   if (volumes.length === 0 && hasKubernetes(status))
     volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
   const effects = [...volumes, ...(await featureWarnings(client, [id]))]
-  if (options.yes === true) for (const line of effects) context.remark(line)
+  if (options.yes === true) for (const line of effects) context.printNote(line)
   else {
     const question = [
-      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, with the backups on it. Then it joins as a new agent.`,
+      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
       ...(way === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
       ...(role === 'server' && servers <= 3
         ? ['Until another machine is a server, the cluster cannot tolerate a server failure.']
@@ -96,7 +96,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   context.print(plain(message))
   const muster = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
   const promote = role === 'server' ? `, and \`${muster} node promote NAME\` makes it a server again` : ''
-  context.remark(
+  context.printNote(
     `\`${muster} status\` shows the reset machine once it has rejoined or is waiting for approval${promote}.`,
   )
 }

@@ -1,15 +1,17 @@
 /**
- * Decides which images to pre-pull onto machines that an app may fail over to. The leader creates a pod that runs no
- * program, so the kubelet uses the app's mirrors and pull secrets, and can delete the image if the disk fills.
+ * Decides which container images to pre-pull onto machines that an app may fail over to. To pull an image, the leader
+ * creates a temporary pod that uses the image but runs nothing. The kubelet then pulls with the app's registry mirrors
+ * and pull secrets, and can garbage-collect the image as usual.
  *
- * k3s' own image lists are unsuitable: they support no pull secrets, pin their images, and are pulled at each start.
+ * k3s' own pre-pull feature is not used, because it supports no pull secrets, exempts its images from garbage
+ * collection, and pulls them again at each start.
  */
 import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { MachineHealth } from '../../../core/status/health.ts'
 
 export const PULL_POD = 'muster-image-pull'
-/** The timeout of a pull allows for several gigabytes on a slow uplink. */
+/** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_MS = 60 * 60_000
 /** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */
@@ -37,7 +39,7 @@ export function nextPull(
   const pod = index.read.placement?.pods.find(({ name, owner }) => name === PULL_POD && owner === null)
   if (pod !== undefined) {
     const isAway = index.working.every(({ name }) => name !== pod.machine)
-    const isOver = !mayPull || isAway || pod.isOver || pod.fault !== null
+    const isOver = !mayPull || isAway || pod.isOver || pod.failure !== null
     return { tried, action: isOver ? { kind: 'end', pod } : { kind: 'wait' } }
   }
   const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`

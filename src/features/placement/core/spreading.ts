@@ -12,9 +12,11 @@ import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isKubernetesOwn } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
-/** Another machine must have been available for this long before a pod is evicted, in case it is flapping. */
+/**
+ * How long another machine must be available before a pod is evicted, so that pods are not moved to a flapping machine.
+ */
 const STEADY_MS = 60_000
-/** The longest time that a replacement pod which does not start can delay evictions for other apps. */
+/** How long to wait for an evicted pod's replacement to start before evicting pods of other apps. */
 const MOVE_MS = 2 * 60_000
 
 export interface SpreadState {
@@ -30,16 +32,14 @@ export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map()
 
 export interface SpreadAction {
   /**
-   * `give-up` annotates the pod as not movable, so that later leaders and `muster status` know that
-   * eviction did not help.
+   * `evict` evicts a pod so that it moves to another machine. `give-up` is used if the replacement pod lands on the
+   * same machine. It annotates that pod, so that later leaders and `muster status` know that eviction does not help.
    */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
 }
 
-/**
- * Whether no rollout or restore is running. Both move pods, so muster evicts no pods for rebalancing in the meantime.
- */
+/** Whether pods may be evicted for rebalancing. They may not during a rollout or restore, which already moves pods. */
 export const isCalm = (status: StatusDocument): boolean =>
   machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&
@@ -70,7 +70,7 @@ export function spreadApps(
     crowded.set(key, since)
     if (now - since >= STEADY_MS) due.push({ key, pod, since })
   }
-  // On a tie, system pods go first, because all apps depend on DNS and the ingress controller.
+  // Rebalance the app that has waited longest. On a tie, prefer system pods such as DNS, on which all apps depend.
   const [next] = due.sort(
     (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
   )
@@ -82,7 +82,7 @@ export function spreadApps(
   return { state: { crowded, moves }, actions }
 }
 
-/** Whether an eviction is running or due, so that the next check should come soon. */
+/** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
 export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
   [...moves.values()].some(({ at }) => now - at < MOVE_MS) ||
   [...crowded.values()].some((since) => now - since >= STEADY_MS)

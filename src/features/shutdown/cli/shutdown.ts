@@ -105,7 +105,9 @@ function questionOf({ cluster, nodes, act, turns }: StatusDocument, timeout: str
     ...(unreachable.length > 0
       ? [`These machines are unreachable and may stay on: ${joinNames(unreachable)}.`]
       : []),
-    ...(busy.length > 0 ? [`A change is under way on ${joinNames(busy)}, and will be interrupted.`] : []),
+    ...(busy.length > 0
+      ? [`An operation is in progress on ${joinNames(busy)}, and will be interrupted.`]
+      : []),
   ].join('\n')
 }
 

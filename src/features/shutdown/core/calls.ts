@@ -1,6 +1,7 @@
 /**
- * Decides how a server sends a shutdown request to another member. The first call only asks for the member's boot ID
- * and uptime. Later calls carry the request, which is valid only for that boot and has its deadline as a member uptime.
+ * Decides how a server sends a shutdown request to another member. The server first asks for the member's boot ID and
+ * uptime. It then sends the request with that boot ID and with a deadline on the member's uptime clock, so that a
+ * delayed request cannot power off a machine that has since rebooted.
  */
 import type { NodeId } from '../../../core/base/ids.ts'
 import { isServer, type Plan } from '../../../core/plan/plan.ts'
@@ -12,21 +13,22 @@ export const CALL_AGAIN_MS = 1_500
 export const CALL_ANSWER_MS = 4_000
 
 /**
- * Whether the sender may power off this machine. Only servers may, because anyone with the token
- * can be an agent (rule 9).
+ * Whether the sender may power off this machine. Only servers may, because anyone with the token can be an agent
+ * (rule 9 of docs/protocol.md).
  */
 export const mayOrder = (plan: Plan | null, from: NodeId): boolean => plan !== null && isServer(plan, from)
 
 /** What a server has learned about another member from its shutdown calls. */
-export interface Callee extends Pick<ShutdownPeer, 'answer' | 'said'> {
+export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
   /**
-   * The member's boot ID, and how far its uptime is ahead of this server's. Network latency can only lower `aheadMs`,
-   * so a deadline that is converted to the member's uptime is never too late.
+   * The member's boot ID, and its uptime minus this server's uptime (`aheadMs`). The offset converts deadlines to the
+   * member's clock. Network latency makes the measured offset too small, so a converted deadline errs on the early
+   * side.
    */
   readonly clock: { readonly boot: string; readonly aheadMs: number } | null
 }
 
-export const UNCALLED: Callee = { answer: 'awaited', said: null, clock: null }
+export const UNCALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
 export function orderFor({ clock }: Callee, record: ShutdownRecord): ShutdownOrder | null {
   const { phase, expected, failure, ...order } = record
@@ -44,18 +46,20 @@ export function afterCall(
 ): { readonly callee: Callee; readonly againMs: number } {
   if (report === null) return { callee: { ...callee, answer: 'none' }, againMs: CALL_AGAIN_MS }
   const clock = { boot: report.boot, aheadMs: report.now - now }
-  // The member's boot ID is new, so it has no valid shutdown request yet. Call again at once to send the request.
+  // A shutdown request must name the member's current boot ID. If this server has only just learned that ID, call the
+  // member again immediately to send a valid request.
   if (callee.clock?.boot !== report.boot) return { callee: { ...callee, clock }, againMs: 0 }
-  return { callee: { answer: 'given', said: report, clock }, againMs: CALL_AGAIN_MS }
+  return { callee: { answer: 'given', reported: report, clock }, againMs: CALL_AGAIN_MS }
 }
 
 /**
- * Records a server's progress from its own shutdown request, because that server may power off before it can be polled.
+ * Updates another server's known shutdown stage from a request that it sent. Polling alone could miss the stage,
+ * because that server may power off before it is polled again.
  */
 export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee => ({
   ...server,
   answer: 'given',
-  said: { stage, isServing: server.said?.isServing ?? true, stays: null },
+  reported: { stage, isServing: server.reported?.isServing ?? true, stays: null },
 })
 
 /**

@@ -50,7 +50,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
         code: 'shutdown.failed',
         severity: 'warning',
         message: `this machine did not power off with the cluster: ${record.failure}`,
-        hint: 'power this machine off manually, or power the other machines back on; set MUSTER_POWEROFF to use a different poweroff command',
+        hint: 'power this machine off manually, or power the other machines back on. If the machine needs a different poweroff command, set MUSTER_POWEROFF',
       },
     ]
   const names = status === null ? [] : missing(record, status)
@@ -65,7 +65,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
       hint:
         off?.length === 0
           ? 'all machines are on, and no action is needed: a start can take a few minutes'
-          : `power on ${off === undefined ? 'the other machines' : joinNames(off)}; ${RETURN_MS / 60_000} minutes after this machine started, missing machines count as lost`,
+          : `power on ${off === undefined ? 'the other machines' : joinNames(off)}; machines that are still missing ${RETURN_MS / 60_000} minutes after this machine started are treated as lost`,
     },
   ]
 }

@@ -19,7 +19,7 @@ import type { StatusNode } from '../../../core/status/status.ts'
 
 /** When each stage ends, as a fraction of the timeout. The last quarter is for the servers' OS to power off. */
 const ENDS = { announce: 0.1, apps: 0.4, agents: 0.55, backup: 0.7, servers: 0.75, off: 1 } as const
-/** The backup is skipped if less than this time is left for it. */
+/** The minimum time that must remain during a shutdown for the datastore backup to be attempted. */
 const BACKUP_MIN_MS = 5_000
 
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
@@ -29,11 +29,11 @@ export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: Shutdown
 export const shutdownReportSchema = z.object({
   boot: z.string().max(64),
   now: z.number(),
-  /** Null unless the member is shutting down. */
+  /** The member's shutdown stage, or null if the member is not shutting down. */
   stage: stageSchema.nullable(),
   /** True if the member is a healthy server, which can stop the apps and save a backup. */
   isServing: z.boolean(),
-  /** Why the member refused the order, or failed to power off. */
+  /** Why the member rejected the shutdown request, or failed to power off. */
   stays: z.string().max(WARNING_MAX).nullable(),
 })
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
@@ -42,7 +42,7 @@ export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 
   /** Whether the member responded to the last call. */
   readonly answer: 'awaited' | 'given' | 'none'
   /** The member's most recent report. */
-  readonly said: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
+  readonly reported: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
 }
 
 export interface ShutdownView {
@@ -57,9 +57,9 @@ export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 
 type PeerState = z.infer<typeof peerStateSchema>
 
 /** A member counts as down only if both calls and heartbeats fail, because a busy machine may miss a call. */
-export function stateOfPeer({ answer, said, alive }: ShutdownPeer): PeerState {
-  if (said?.stays != null) return 'stays'
-  const hasOrder = said?.stage != null
+export function stateOfPeer({ answer, reported, alive }: ShutdownPeer): PeerState {
+  if (reported?.stays != null) return 'stays'
+  const hasOrder = reported?.stage != null
   if (answer === 'none' && !alive) return hasOrder ? 'off' : 'silent'
   return hasOrder ? 'going' : 'on'
 }
@@ -70,7 +70,8 @@ const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
   peers.filter(({ role }) => role === 'server')
 
 /**
- * Whether a majority of the servers is up. Datastore health is ignored, so that an etcd election is not a lost quorum.
+ * Whether a majority of the servers is up. Datastore health is ignored, because an etcd leader election would otherwise
+ * be mistaken for a loss of quorum.
  */
 function hasQuorum(view: ShutdownView): boolean {
   const others = otherServers(view)
@@ -88,12 +89,12 @@ export const isWorker = (view: ShutdownView): boolean =>
       peer.id < view.self.id &&
       peer.answer === 'given' &&
       stateOfPeer(peer) === 'going' &&
-      peer.said?.isServing === true,
+      peer.reported?.isServing === true,
   )
 
 /**
- * Whether this server may start stopping the apps. It first waits until all reachable members have responded to the
- * shutdown, or the announcement has timed out, because apps are stopped only on members known to take part.
+ * Whether this server may start stopping the apps for a cluster shutdown. Pods are stopped only on members that have
+ * acknowledged the shutdown, so the server first waits, up to a timeout, until all reachable members have responded.
  */
 export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
   isWorker(view) &&
@@ -128,7 +129,7 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
       return next({ stage: 'servers', remarks: { ...remarks, backup } })
     }
     case 'servers':
-      return until(({ said }) => said?.stage != null && hasReached(said.stage, 'servers'), 'off')
+      return until(({ reported }) => reported?.stage != null && hasReached(reported.stage, 'servers'), 'off')
   }
 }
 

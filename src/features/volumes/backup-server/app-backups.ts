@@ -1,5 +1,5 @@
 /**
- * Backs up the datastore soon after a workload, a volume or a cluster setting has changed. It also tracks which volumes
+ * Backs up the datastore soon after an app, a volume or a cluster setting has changed. It also tracks which volumes
  * have their app's Kubernetes objects in an off-site datastore backup (rule 18). To avoid comparing clocks, it hashes
  * the objects before each backup, and stores the hashes in a ConfigMap once an off-site copy is verified.
  */
@@ -7,7 +7,12 @@ import { hash } from 'node:crypto'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import { listObjects, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import {
+  listObjects,
+  patchObject,
+  type Requests,
+  readObject,
+} from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { ListedBackup } from '../../backups/list-backups.ts'
 import type { LocalVolume } from '../core/record.ts'
@@ -18,6 +23,8 @@ export interface DatastoreBackups {
   settings(): object
   /** Names the backup directory and S3 bucket. Empty if automatic datastore backups are off. */
   destinations(): readonly string[]
+  /** Whether this cluster is a recovery drill, which may only read the backup directory and S3 bucket. */
+  isDrill(): boolean
   afterAppChange(): Promise<{ readonly id: string }>
   list(): Promise<{ readonly backups: readonly ({ readonly id: string } & Pick<ListedBackup, 'places'>)[] }>
 }
@@ -25,11 +32,15 @@ export interface DatastoreBackups {
 const NAME = 'muster-saved-apps'
 const PATH = `${CONFIG_MAPS}/${NAME}`
 const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemonsets', 'batch/v1/cronjobs']
-/** The minimum time between two backups. */
+/** The minimum time between two datastore backups that app changes trigger. */
 const INTERVAL_MS = 2 * 60_000
-/** A backup that has not reached a destination after this long is made again. */
+/** The minimum time if only configuration objects have changed, which some controllers rewrite all the time. */
+const CONFIGURATION_INTERVAL_MS = 10 * 60_000
+/** The timeout after which a datastore backup is repeated if it has not reached every off-site destination. */
 const REPEAT_MS = 60 * 60_000
-/** How long a follower waits before it saves the datastore backup itself, in case the leader is too old to do so. */
+/**
+ * How long a follower waits before saving the datastore backup itself, in case the leader's release lacks this feature.
+ */
 const FOLLOWER_MS = 5 * 60_000
 
 const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
@@ -55,14 +66,38 @@ type Contents = z.infer<typeof contentsSchema>
 const placesSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ places: z.string().catch('') }) })
 
+const OF_APPS = 'metadata.namespace!=kube-system'
+/** The field selector for each kind of configuration object. Helm's release history is left out because of its size. */
+const CONFIGURATION = {
+  '/api/v1/configmaps': OF_APPS,
+  '/api/v1/secrets': `${OF_APPS},type!=helm.sh/release.v1`,
+  '/api/v1/services': OF_APPS,
+  '/apis/networking.k8s.io/v1/ingresses': OF_APPS,
+}
+/** A Secret or ConfigMap holds up to 1 MiB, so a page of this size stays below the API client's response limit. */
+const PAGE_ITEMS = 20
+/** Hashes an object's content. Annotations and status are left out, because controllers keep their state there. */
+const configurationSchema = z
+  .looseObject({ metadata: metadataSchema })
+  .transform(({ metadata, data, binaryData, spec }) => hashOf(metadata.uid, data, binaryData, spec))
+
+const readConfiguration = (api: Requests): Promise<string[][]> =>
+  Promise.all(
+    Object.entries(CONFIGURATION).map(([path, fieldSelector]) =>
+      listObjects(api, path, configurationSchema, { fieldSelector, limit: PAGE_ITEMS }),
+    ),
+  )
+
 export class AppBackups {
   readonly #datastore: DatastoreBackups
   #workloads: readonly z.infer<typeof workloadSchema>[] = []
   /** What the newest datastore backup in each off-site destination is known to contain. */
   #saved: Record<string, Contents> | null = null
-  /** The backup that this server made, until all destinations have it. */
+  /** This server's latest datastore backup. It is reset to null once every off-site destination has a copy. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
   #madeAt = Number.NEGATIVE_INFINITY
+  /** The hash of everything but the configuration objects in this server's latest backup. */
+  #madeOf: string | null = null
   #outdatedSince: number | null = null
   #wasRestored = false
 
@@ -76,12 +111,11 @@ export class AppBackups {
       volumes.includes(this.#keyOf(volume)) ? place : [],
     )
 
-  /**
-   * After a datastore restore, forgets what the off-site backups contain, because the restored list may be out of date.
-   */
+  /** Clears the record of what the off-site backups contain, because a datastore restore may have made it stale. */
   noteRestore(): void {
     this.#wasRestored = true
     this.#saved = null
+    this.#madeOf = null
     this.#pending = null
   }
 
@@ -98,13 +132,14 @@ export class AppBackups {
     const { cluster, isLeader } = view()
     const backedUp = volumes.filter(({ record }) => record?.backup)
     const keys = backedUp.map((volume) => this.#keyOf(volume))
-    const state = hashOf(
+    const apps = hashOf(
       cluster,
       this.#datastore.settings(),
       this.#workloads,
       keys,
       backedUp.map(({ machine }) => machine),
     )
+    const state = hashOf(apps, isLeader ? await readConfiguration(api) : null)
     const outdated = this.#datastore
       .destinations()
       .filter((place) =>
@@ -120,14 +155,19 @@ export class AppBackups {
     const now = clock.monotonic()
     this.#outdatedSince ??= now
     if (!isLeader && now - this.#outdatedSince < FOLLOWER_MS) return
-    if (now - this.#madeAt >= (this.#pending?.contents.state === state ? REPEAT_MS : INTERVAL_MS)) {
+    const intervalMs = apps === this.#madeOf ? CONFIGURATION_INTERVAL_MS : INTERVAL_MS
+    if (now - this.#madeAt >= (this.#pending?.contents.state === state ? REPEAT_MS : intervalMs)) {
       this.#madeAt = now
       this.#pending = { id: (await this.#datastore.afterAppChange()).id, contents: { state, volumes: keys } }
+      this.#madeOf = apps
     }
     if (this.#pending === null) return
     const { id, contents } = this.#pending
     const copies = (await this.#datastore.list()).backups.find((backup) => backup.id === id)?.places
-    if (copies === undefined) this.#pending = null
+    if (copies === undefined) {
+      this.#pending = null
+      this.#madeOf = null
+    }
     const reached = outdated.filter((place) =>
       copies?.some(({ name, verifiedAt }) => name === place && verifiedAt !== null),
     )

@@ -39,13 +39,16 @@ export async function backUp(
   })
   const before = volume.record?.copies ?? []
   const own = copyIn(server.own, before)
-  // Keep only the off-site entries that have an error. An entry without one would claim to have the new backup already.
+  // Drop the healthy off-site locations from the volume's record, because listing them would imply that they already
+  // have the new backup. Keep the locations that have an error.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
+  const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
   const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
     backup,
     baseline,
     keeper: server.view().self,
+    template,
     full: {},
     fault: null,
     copies: [own, ...troubled],
@@ -94,7 +97,7 @@ export async function copyOffSite(
     return await maintain(server, store, to, copyIn(store, before), limited)
   }
   const copies = [copyIn(server.own, before)]
-  for (const store of server.external) {
+  for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
     work.report(`copying it to ${store.place()}`)
     const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>
       whileResponding(server, store, claim, limited, (signal) => copyTo(store, signal)),
@@ -122,7 +125,7 @@ export async function sourceOf(
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up`,
-      `${restore}; or, if it has the right data, \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
+      `${restore}. If the directory already has the correct data, reset its backup record instead with \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
     )
   return source
 }
@@ -132,7 +135,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   const { claim, machine, path, name } = volume
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
-  const repository = await ownRepository(server, claim, work)
+  const repository = await ownRepository(server, volume, work)
   const doing = `saving it to ${server.own.place()}`
   work.report(doing)
   const about = {
@@ -157,12 +160,12 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
         { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
         signal,
       )
-      // This empty update throws if another job has taken over the volume, which discards the new restic snapshot.
+      // Check that no other job has taken over the volume. If one has, this throws and the new snapshot is discarded.
       await changeIfCurrent(server, volume, () => ({}))
       return saved
     }),
   )
-  if (snapshot === null) throw new Error(`${machine} has sent no backup`)
+  if (snapshot === null) throw new Error(`${machine} did not upload a backup`)
   const { kind, bytes, pausedMs } = given
   server.log('info', 'volume.saved', { claim, kind, bytes, pausedMs })
   const size = { bytes, baseline: about.baseline }

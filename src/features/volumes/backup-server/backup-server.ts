@@ -9,10 +9,20 @@ import type { Container } from '../kubernetes/exec.ts'
 import { copySnapshots, forgetAndPrune, listSnapshots, readBack } from '../restic.ts'
 import { requireRoom, withinRoom } from '../room.ts'
 import type { Pace } from '../tools.ts'
+import { readTemplate } from './repository-template.ts'
 import { lend } from './rest-server.ts'
 import type { Store } from './stores.ts'
 
-export const TOOLS = { copySnapshots, forgetAndPrune, lend, listSnapshots, readBack, requireRoom, withinRoom }
+export const TOOLS = {
+  copySnapshots,
+  forgetAndPrune,
+  lend,
+  listSnapshots,
+  readBack,
+  readTemplate,
+  requireRoom,
+  withinRoom,
+}
 
 export interface BackupServer {
   readonly tools: typeof TOOLS

@@ -1,4 +1,7 @@
-/** Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21). */
+/**
+ * Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21 of
+ * docs/protocol.md).
+ */
 import { once } from 'node:events'
 import { durationText } from '../../../core/base/setting-keys.ts'
 import type { LocalVolume } from '../core/record.ts'

@@ -30,7 +30,8 @@ const RENEW_MS = 2_000
 const NO_SIZE = { bytes: 0 }
 const CLEAN_UP_MS = 60_000
 /**
- * A move repeats its copy while the app runs, until one pass takes less than this time or AHEAD_PASSES_MAX is reached.
+ * A volume move copies the running app's data in passes. It stops the app once a pass takes less than this time, or
+ * after AHEAD_PASSES_MAX passes.
  */
 const AHEAD_MS = 10_000
 const AHEAD_PASSES_MAX = 4
@@ -170,6 +171,8 @@ export class OrderRun {
     signal: AbortSignal,
   ): Promise<void> {
     const target = livingMachine(this.#server, this.#order.to)
+    // A superseded job must not delete the data that its successor has downloaded.
+    await this.#confirm()
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 
@@ -185,7 +188,7 @@ export class OrderRun {
     if (!store || !from) throw new Error(`${place} no longer has the backup`)
     if (kind !== 'bucket') return { repository: from, snapshot: id }
     work.report(`getting the backup from ${place}`)
-    const repository = await ownRepository(server, claim, work)
+    const repository = await ownRepository(server, this.#volume, work)
     await whileResponding(server, store, claim, work.signal, (responding) =>
       tools.withinRoom(repository.address, 'restore', responding, (signal) =>
         tools.copySnapshots(from, repository, [id], { ...work, signal }),
@@ -224,7 +227,7 @@ export class OrderRun {
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
         throw new VolumeError(
           'the pods that use the volume did not terminate in time',
-          'see `kubectl get pods`; if the app sets nodeName, scale it to 0 first',
+          'check `kubectl get pods`. If the pods set nodeName, scale their workload to 0 replicas first',
         )
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }
@@ -282,8 +285,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // Record a step from which a server that takes over also undoes the operation. Finishing it instead could lose
-      // writes, because the app is about to run on its old data again.
+      // Set the stored step back to `stop`, so that a server that takes over also rolls the operation back. Completing
+      // the operation could lose writes, because the app is about to restart on its old data.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>
@@ -295,7 +298,11 @@ export class OrderRun {
     await this.#end(false, { message: text, hint }, ({ cluster }) =>
       cluster === this.#server.view().cluster
         ? {}
-        : { fault: { message, hint }, triedAt: this.#server.clock.now() },
+        : {
+            fault: { message, hint },
+            restoreFailedIn: this.#order.cluster,
+            triedAt: this.#server.clock.now(),
+          },
     )
   }
 

@@ -51,7 +51,8 @@ export async function backupsHere(
 }
 
 /**
- * Asks all servers for a claim's backups, as each may have its own backup directory. Copies on their disks come first.
+ * Lists a PersistentVolumeClaim's backups. All servers are queried, because each may have its own backup directory.
+ * Backups on the servers' own disks are listed before off-site backups.
  */
 export async function findBackups(
   server: BackupServer,

@@ -70,12 +70,14 @@ export async function placeOrder(
   )
   if (apart.length > 0)
     warnings.push(
-      `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and waits until then`,
+      `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
     )
   if (machineCalled(view, volume.machine)?.alive === false)
     warnings.push(
       `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
     )
+  const running = volume.record?.order
+  if (running?.kind === 'move') warnings.push(`the restore cancels the running move to ${running.to}`)
 
   const planned = {
     id: randomUUID(),
@@ -87,8 +89,8 @@ export async function placeOrder(
   }
   if (request.dryRun) return planned
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
-  // Notify the executing server first, because it runs only requests that were announced to it. This call also fails
-  // early if that server's muster version is too old.
+  // Notify the server that will run the operation before storing the request, because servers do not run unannounced
+  // requests. The call also fails early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === by))
     await server.call(peer, 'wake', null, signal)
   const order: Order = {
@@ -120,12 +122,20 @@ export async function placeOrder(
       )
     if (record.order === null) return { order }
     const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
-    return { order, outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' } }
+    return {
+      // Keep the PersistentVolume as the replaced operation saved it, because that operation may have modified it since.
+      order: record.order.kind === 'save' ? order : { ...order, object: record.order.object },
+      outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' },
+      // The target of a move has a partial copy, which is cleaned up after the restore.
+      ...(record.order.kind === 'move' && { left: [...new Set([...record.left, record.order.to])] }),
+    }
   })
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
   wakeServers(server)
   return planned
 }
+
+const isCancellable = ({ step }: Order): boolean => step !== 'swap' && step !== 'bind'
 
 /** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */
 async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
@@ -140,8 +150,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
   if (dryRun) return planned
   const record = await changeRecord(server, volume, ({ order }) => {
     if (order === null) return { cancellation: planned.id, triedAt: server.clock.now() }
-    if (order.step !== 'swap' && order.step !== 'bind')
-      return { order: { ...order, by: '', isCancelled: true } }
+    if (isCancellable(order)) return { order: { ...order, by: '', isCancelled: true } }
     throw new VolumeError(
       `it is too late to cancel the ${order.kind} of ${volume.claim}: ${order.progress}`,
       `wait for the job to finish; if ${order.to} is lost, run \`muster volume restore ${volume.claim}\``,
@@ -152,16 +161,19 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
 }
 
 /**
- * Throws if another operation is running on the volume. As an exception, a restore may replace a running backup, or an
- * operation that would wait forever to swap directories on an unreachable machine.
+ * Throws if another operation is running on the volume. As an exception, a restore may replace a running backup, a
+ * move that can still be cancelled, or an operation that would wait forever to swap directories on an unreachable machine.
  */
 function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
   if (order === null) return
-  if (kind === 'restore' && (order.kind === 'save' || (order.step === 'swap' && !isAlive(view, order.to))))
-    return
+  const isReplaceable =
+    order.kind === 'save' ||
+    (order.kind === 'move' && isCancellable(order)) ||
+    (order.step === 'swap' && !isAlive(view, order.to))
+  if (kind === 'restore' && isReplaceable) return
   throw new VolumeError(
     `a ${order.kind} of ${claim} is in progress: ${order.progress}`,
-    `wait for the job to finish, or run \`muster volume cancel ${claim}\``,
+    `wait for the job to finish${isCancellable(order) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
   )
 }
 
@@ -228,13 +240,13 @@ async function backupFor(
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
   const { backups, silent } = found
   const backup = choose(found)
-  const warnings = silent.map(({ name, why }) => `the backups on ${name} are not known: ${why}`)
+  const warnings = silent.map(({ name, why }) => `the backups on ${name} could not be listed: ${why}`)
   if (backup === null)
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       backups.length + silent.length > 0
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
-        : 'check that the servers have the folder or bucket in their configuration; to begin without data, delete the claim',
+        : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
     )
   const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
@@ -242,6 +254,7 @@ async function backupFor(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
     )
-  if (choose(found, true) !== backup) warnings.push('there is a newer live copy, which --live takes')
+  if (choose(found, true) !== backup)
+    warnings.push('there is a newer live copy, which you can select with --live')
   return { backup, warnings: [...warnings, ...doubts, ...notes] }
 }

@@ -3,29 +3,35 @@
  * buffer of about 90 packets. TCP fills that buffer, and the kernel then also drops the DNS queries of apps. A small
  * TCP receive window limits the packets in flight on any link and under any load, which a rate limit cannot do.
  */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import type { Server } from 'node:net'
+import * as net from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { execa } from 'execa'
 
 /** The TCP receive buffer size. It is small enough that two concurrent backups fit into wireguard-go's UDP buffer. */
 const BUFFER_BYTES = 24 * 1024
 /** Node cannot set SO_RCVBUF on a TCP socket. Perl can, and is an essential package of Debian. */
 const SET_BUFFER = `open my $s, "+<&=3" or die; setsockopt $s, SOL_SOCKET, SO_RCVBUF, ${BUFFER_BYTES} or die`
 
+const PERL_MS = 30_000
+
 /**
- * Limits a server's TCP receive window. Does nothing unless `host` is on a wireguard-go interface
- * and Perl is installed.
+ * Listens on a random port of `host`, with a small receive window if `host` is on a wireguard-go interface. The window
+ * keeps its default size if Perl is missing or fails, or if Node is older than 24.19 and so lacks BoundSocket.
  */
-export async function limitReceiveWindow(server: Server, host: string): Promise<void> {
+export async function listenWithSmallWindow(server: net.Server, host: string): Promise<void> {
   const isUserspace = Object.entries(networkInterfaces()).some(
     ([name, all]) =>
       all?.some(({ address }) => address === host) && existsSync(`/var/run/wireguard/${name}.sock`),
   )
-  if (!isUserspace) return
-  const { fd } = Reflect.get(server, '_handle')
-  await execa('perl', ['-MSocket', '-e', SET_BUFFER], {
-    stdio: ['ignore', 'ignore', 'ignore', fd],
-    reject: false,
-  })
+  using socket = isUserspace && 'BoundSocket' in net ? new net.BoundSocket({ host }) : null
+  if (socket !== null) {
+    const perl = spawn('perl', ['-MSocket', '-e', SET_BUFFER], {
+      stdio: ['ignore', 'ignore', 'ignore', socket.fd()],
+      signal: AbortSignal.timeout(PERL_MS),
+    })
+    await once(perl, 'close').catch(() => undefined)
+  }
+  await once(server.listen(socket ?? { host, port: 0 }), 'listening')
 }

@@ -1,6 +1,6 @@
 /** Creates, checks and prunes the repositories of a backup server. */
 
-import type { Copy } from '../core/record.ts'
+import type { Copy, LocalVolume } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import type { Repository } from '../restic.ts'
@@ -8,9 +8,12 @@ import { DamagedRepository, IncompleteListing } from '../restic.ts'
 import { NoRoom } from '../room.ts'
 import type { BackupServer, Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
+import { withTemplate } from './repository-template.ts'
 import type { Store } from './stores.ts'
 
-/** The share of the data that the daily check reads. That covers about three quarters of it in a month. */
+/**
+ * The percentage of a repository's data that the daily check samples. About 75 % of the data is read within a month.
+ */
 const READ_BACK_PERCENT = 5
 
 /** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */
@@ -20,13 +23,25 @@ export function readableOf(error: unknown): Snapshot[] {
 }
 
 /**
- * Returns this server's repository for a claim. A new repository takes the chunker parameters of the one in the bucket or
- * folder: with different parameters, restic would upload the whole volume again.
+ * Returns this server's repository for a claim. A new repository takes the chunker parameters of the previous backup
+ * server, or else those of the bucket or folder. With different parameters, restic would upload the whole volume again.
  */
-export async function ownRepository(server: BackupServer, claim: string, work: Work): Promise<Repository> {
+export async function ownRepository(
+  server: BackupServer,
+  { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
+  work: Work,
+): Promise<Repository> {
   const { own, external, log } = server
   const key = await server.key()
-  for (const store of (await own.find(key, claim)) === null ? external.toReversed() : []) {
+  const existing = await own.find(key, claim)
+  if (existing !== null) return existing
+  try {
+    if (record?.template)
+      return await withTemplate(record.template, (like) => own.findOrCreate(key, claim, work, like))
+  } catch (error) {
+    log('info', 'volume.chunker-unknown', { claim, place: own.place(), message: errorOf(error).message })
+  }
+  for (const store of external.toReversed()) {
     try {
       const like = await findWithin(server, store, claim, PROBE_MS, work.signal)
       if (like !== null)
@@ -72,7 +87,11 @@ export async function makingRoom<T>(
 /** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
 async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
   try {
-    const ids = expiredSnapshots(await server.tools.listSnapshots(repository, work)).map(({ id }) => id)
+    // After disaster recovery, the off-site repositories also have the lost cluster's backups, which are never pruned.
+    const prunable = (await server.tools.listSnapshots(repository, work)).filter(
+      ({ cluster }) => store.kind === 'server' || cluster === server.view().cluster,
+    )
+    const ids = expiredSnapshots(prunable).map(({ id }) => id)
     const isTight =
       store.kind !== 'bucket' &&
       (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(

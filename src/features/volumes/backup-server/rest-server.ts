@@ -4,7 +4,6 @@
  * keep the snapshot of a failed run.
  */
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
-import { once } from 'node:events'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
@@ -15,7 +14,7 @@ import { makeDirectoryDurably, moveDurably } from '../../../host/base/files/dura
 import type { Repository } from '../restic.ts'
 import { NoRoom, requireRoom } from '../room.ts'
 import { removeTree } from '../tools.ts'
-import { limitReceiveWindow } from './receive-window.ts'
+import { listenWithSmallWindow } from './receive-window.ts'
 
 export interface Terms {
   /** This machine's address in the mesh. */
@@ -55,8 +54,7 @@ export async function lend<T>(
   server.maxConnections = CONNECTIONS_MAX
   if (terms.mayAppend) await makeDirectoryDurably(loan.parts)
   try {
-    await once(server.listen(0, terms.host), 'listening')
-    await limitReceiveWindow(server, terms.host)
+    await listenWithSmallWindow(server, terms.host)
     const host = terms.host.includes(':') ? `[${terms.host}]` : terms.host
     const address = `rest:http://muster:${loan.secret}@${host}:${(server.address() as AddressInfo).port}/`
     const given = await job(

@@ -11,6 +11,10 @@ import { type BackupServer, livingMachine } from './backup-server.ts'
 import { OrderRun } from './execute-order.ts'
 import { placeOrder } from './place-order.ts'
 
+class NodeNotReady extends VolumeError {
+  override readonly name = 'NodeNotReady'
+}
+
 export async function runJob(
   server: BackupServer,
   job: Job,
@@ -32,7 +36,11 @@ export async function runJob(
     case 'recover':
       return await recover(server, volume, signal).catch(async (error: unknown) => {
         if (!signal.aborted)
-          await changeRecord(server, volume, () => ({ triedAt: server.clock.now(), fault: errorOf(error) }))
+          await changeRecord(server, volume, () => ({
+            triedAt: server.clock.now(),
+            fault: errorOf(error),
+            restoreFailedIn: error instanceof NodeNotReady ? undefined : server.view().cluster,
+          }))
       })
     default:
       if (record?.order) await new OrderRun(server, volume, record.order, signal).run(job)
@@ -79,8 +87,8 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
   const ready = new Set((await server.api.nodes()).flatMap(({ name, ready }) => (ready ? name : [])))
   const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
   if (awaited !== undefined)
-    throw new VolumeError(
-      `the automatic restore waits until ${awaited.name} is ready for pods`,
+    throw new NodeNotReady(
+      `the automatic restore is waiting for the node ${awaited.name} to become Ready`,
       `to restore the volume now, run \`muster volume restore ${claim}\``,
     )
   await placeOrder(

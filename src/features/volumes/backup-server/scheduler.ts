@@ -9,7 +9,7 @@ import type { BackupServer } from './backup-server.ts'
 import { runJob } from './run-job.ts'
 
 export const IDLE_MS = 30_000
-/** The time between passes while an app waits for its volume. */
+/** The polling interval of the job scheduler while an app waits for its volume. */
 export const BUSY_MS = 3_000
 /** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
 const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, copy: 2, recover: 1 }
@@ -18,7 +18,7 @@ const RECOVERIES_MAX = 4
 
 export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
   withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T>
-  /** Requests another pass now. */
+  /** Makes the scheduler check for due jobs immediately. */
   wake(): void
 }
 
@@ -58,7 +58,7 @@ export class Scheduler {
   /** Starts the jobs that are due, and returns the time until the next pass. */
   async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
     const { volumes, gone } = await readInventory(server.api)
-    // Start over if the loop was woken during the read, because a job may have ended and made the volume list stale.
+    // Restart the pass if a wake-up arrived while the volumes were being listed, because the list may already be stale.
     if (woken.aborted) return 0
     const view = server.view()
     this.volumes = volumes
@@ -78,11 +78,11 @@ export class Scheduler {
       })
       if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
     }
-    if (orders > 0 || volumes.some((volume) => awaitsRecovery(volume, view))) return BUSY_MS
+    if (orders > 0) return BUSY_MS
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
     if (view.isLeader) for (const name of gone) await dropRecord(server.api, name)
-    return IDLE_MS
+    return volumes.some((volume) => awaitsRecovery(volume, view)) ? BUSY_MS : IDLE_MS
   }
 
   #start(job: Job, volume: LocalVolume): void {

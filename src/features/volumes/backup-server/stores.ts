@@ -28,7 +28,12 @@ export interface Store {
    */
   find(key: string, claim: string): Promise<Repository | null>
   /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
-  findOrCreate(key: string, claim: string, pace: Pace, like?: Repository): Promise<Repository>
+  findOrCreate(
+    key: string,
+    claim: string,
+    pace: Pace,
+    like?: Omit<Repository, 'password'>,
+  ): Promise<Repository>
 }
 
 export class MissingFolder extends VolumeError {
@@ -56,7 +61,7 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
     const found = await checking
     checking = null
     if (found === null)
-      throw new MissingFolder(`${root} does not exist`, 'make that folder, or mount its disk')
+      throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
     return existsSync(at(key, claim).address) ? at(key, claim) : null
   }
   return {
@@ -94,7 +99,7 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
 export function bucketStore(options: S3Options): Store {
   const destination = new S3Destination(options)
   const { region, credentialsFile, origin } = options
-  const look = async (key: string, claim: string) => {
+  const locate = async (key: string, claim: string) => {
     const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
       `${pathOf(key, claim)}/config`,
     )
@@ -119,9 +124,9 @@ export function bucketStore(options: S3Options): Store {
     kind: 'bucket',
     place: () => destination.name,
     claims: (key) => twoLevels((below) => destination.foldersIn(pathOf(key, below))),
-    find: (key, claim) => look(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
+    find: (key, claim) => locate(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
     async findOrCreate(key, claim, pace, like) {
-      const { repository, isThere } = await look(key, claim)
+      const { repository, isThere } = await locate(key, claim)
       if (isThere) return repository
       // Clean up after an interrupted `restic init`, whose leftover key file would make every later attempt fail.
       const path = pathOf(key, claim)

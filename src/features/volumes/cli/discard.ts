@@ -21,13 +21,13 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
     .argument('<node>', 'the machine that has the copy')
     .argument('<path>', 'the path that `muster volume list --set-aside` shows')
     .summary('delete a copy that a restore or move set aside')
-    .description('Deletes the previous data of a volume, which a restore or move set aside.')
+    .description('Deletes an old copy of a volume’s data that was kept after a restore or move.')
     .addHelpText('after', HELP)
     .action(async (machine: string, path: string, options: JsonOption & SocketOption & { yes?: true }) => {
       if (!options.yes) {
         requireTerminalOrYes(context.io)
         await confirm(
-          `This permanently deletes ${path} on ${machine}. It may have data that is in no backup.`,
+          `This permanently deletes ${path} on ${machine}. It may contain data that was never backed up.`,
           context.io,
         )
       }

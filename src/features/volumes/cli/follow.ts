@@ -8,7 +8,10 @@ import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
 const POLL_MS = 1_000
-/** How long to keep polling without a response. It covers a leader election or a restart of Kubernetes. */
+/**
+ * How long the CLI keeps polling a volume job without getting a response. The time is long enough for a leader election
+ * or a restart of Kubernetes.
+ */
 const PATIENCE_MS = 120_000
 /** The minimum interval between progress lines that differ only in their byte count. */
 const REPEAT_MS = 5_000
@@ -24,7 +27,7 @@ export async function followOrder(
   client: DaemonClient,
   claim: string,
   id: string,
-  { remark }: Context,
+  { printNote }: Context,
 ): Promise<{ message: string; volume: ListedVolume }> {
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
@@ -45,7 +48,7 @@ export async function followOrder(
     const isSameStep = order.progress.split(': ')[0] === shown.text.split(': ')[0]
     if (order.progress === shown.text || (isSameStep && heardAt - shown.at < REPEAT_MS)) continue
     shown = { text: order.progress, at: heardAt }
-    remark(`${claim}: ${order.progress}`)
+    printNote(`${claim}: ${order.progress}`)
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',

@@ -60,7 +60,7 @@ export function addVolumeGet(volume: Command, context: Context): void {
         .routes(VOLUME_ROUTES)
         .volumeFile({ claim, path, at, live: options.live === true }, signal)
       const { backup, warnings } = await download(lines, output, signal)
-      for (const warning of warnings) context.remark(`warning: ${warning}`)
+      for (const warning of warnings) context.printNote(`warning: ${warning}`)
       if (options.json) context.printJson({ ok: true, output, backup })
       else
         context.print(

@@ -29,7 +29,7 @@ or for one claim {"ok", "backups": […], "silent": […]}. With --deleted and -
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
     .argument('[claim]', `list the backups of this claim: ${CLAIM_HELP}`)
-    .summary('list the volumes, or the backups of one')
+    .summary('list the volumes, or one volume’s backups')
     .description('Lists each volume with its machine, its size, and the age of its newest backup.')
     .option('--deleted', 'list the deleted claims that still have backups, and those backups')
     .option('--set-aside', 'list the copies that restores and moves have set aside')

@@ -7,7 +7,7 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followOrder } from './follow.ts'
 
-/** Throws if a move fails, which aborts the removal or reset. */
+/** Offers to move a machine's volumes. Throws if a move fails, which aborts the machine's removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
   const answer = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }).catch(nullIfUnanswered)
   const claims = answer?.ok
@@ -22,6 +22,6 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   if (!isYes(await askFirst(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
-    context.remark((await followOrder(client, claim, id, context)).message)
+    context.printNote((await followOrder(client, claim, id, context)).message)
   }
 }

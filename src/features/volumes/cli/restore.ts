@@ -54,9 +54,9 @@ export function addVolumeMove(volume: Command, context: Context): void {
   subcommand(volume, 'move')
     .summary('move a volume and its app to another machine')
     .description(
-      'Copies a volume while its app runs, stops the app for the last changes, and starts it on the target.',
+      'Moves a volume to another machine. muster copies the data while the app runs, then stops the app, copies the remaining changes, and starts the app on the target machine.',
     )
-    .option('--to <node>', 'the machine (default: one that has few volumes)')
+    .option('--to <node>', 'the target machine (default: a machine with few volumes)')
     .addHelpText('after', `${HELP}\n  muster volume move default/till --to rack-2`)
     .action((word: string, options: Options) => transfer('move', word, options, context))
 }
@@ -84,13 +84,13 @@ async function transfer(
         .routes(VOLUME_ROUTES)
         .orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
     )
-  } else for (const line of lines) context.remark(line)
+  } else for (const line of lines) context.printNote(line)
   const { message } = await followOrder(client, claim, planned.id, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }
 
-const LIVE = 'It is a live copy, made while the app wrote'
+const LIVE = 'The backup is a live copy, made while the app was writing'
 const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
   consistent: [],
   dump: [`${LIVE}: load the dump that it contains.`],
@@ -102,7 +102,7 @@ function planLines(claim: string, { from, to, backup, pods, warnings }: Planned,
   const what =
     backup === null
       ? [
-          `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied, or without rsync for the whole copy.`,
+          `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied. If rsync is unavailable, the app is down for the whole transfer.`,
         ]
       : [
           `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,

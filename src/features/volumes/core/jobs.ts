@@ -17,18 +17,21 @@ export type Job = 'back up' | 'copy' | 'retire' | 'recover' | 'carry out' | 'fin
 export interface Elapsed {
   /** The time since the lease on the volume's running operation was last renewed. */
   readonly sinceRenewal: number
-  /** The time since a server last announced a new backup, restore or move to this server. */
+  /** The time since this server was last notified that a user has requested a backup, restore or move. */
   readonly sinceAnnouncement: number
   /** The time since this server's last job for the volume ended. */
   readonly sinceJob: number
 }
 
-/** Another server takes over a volume operation if its lease, normally renewed every few seconds, gets this old. */
+/** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
 const LEASE_MS = 120_000
 const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_MS = 5 * 60_000
-/** The delay before a failed recovery is retried. It is short, because the app is down. */
+/**
+ * The delay before retrying a volume's automatic restore after disaster recovery. It is short, because the volume's app
+ * is down until the restore succeeds.
+ */
 const RECOVERY_RETRY_MS = 15_000
 
 /** Returns the job that this server should start, given that it runs no job for the volume yet. */
@@ -57,14 +60,15 @@ function jobOfOrder(order: Order, view: ClusterView, elapsed: Elapsed): Job | nu
     elapsed.sinceRenewal < LEASE_MS && view.machines.some(({ id, alive }) => id === by && alive)
   if (by !== view.self && isLeased) return null
   if (step === 'swap' || step === 'bind') return 'finish'
-  // Execute only a recently announced request. An unannounced request may be an old one from a restored datastore.
+  // Start a stored backup, restore or move request only if this server was recently notified of it, and otherwise
+  // cancel it. Restoring the datastore can bring back an old request, which must not run again.
   return step === 'ordered' && by === view.self && elapsed.sinceAnnouncement < LEASE_MS ? 'carry out' : 'undo'
 }
 
 /**
- * Chooses the server for a volume's next backup. It avoids, in this order, full servers, the volume's own machine and
- * tainted servers. Among the rest it prefers the current backup server, and then the server whose name follows that of
- * the volume's machine.
+ * Chooses the server that stores a volume's next backup. In order of priority, it prefers a server that has free disk
+ * space, does not host the volume, has no taints, and already stores the volume's backups. A tie goes to the next
+ * server after the volume's machine in alphabetical order.
  */
 export function backupServerOf(
   { machine, record }: LocalVolume,
@@ -72,8 +76,8 @@ export function backupServerOf(
 ): Machine | null {
   const hasRoom = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // A server whose disk was full retries after a delay, because servers of an older release may
-    // never take over from it.
+    // Avoid a server whose disk was full at an earlier backup. A server considers itself again after RETRY_MS, because
+    // servers on an older release may not take over, and the volume would then never be backed up.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
   const preferences: ((server: Machine) => boolean)[] = [
@@ -90,8 +94,9 @@ export function backupServerOf(
 }
 
 /**
- * Chooses the default target of a move or restore. Volumes of one machine stay together, since a pod may need several.
- * Volumes of different machines stay apart if possible, since they may be replicas of each other.
+ * Chooses the default machine to which a volume is moved or restored. Volumes from the same machine get the same
+ * target, because one pod may mount several of them. Volumes from different machines get different targets if possible,
+ * because they may belong to replicas of one database.
  */
 export function homeFor(
   volume: LocalVolume,

@@ -31,6 +31,10 @@ const listedSchema = z.object({
   otherServer: z.string().nullish(),
   /** The newest usable off-site backup whose location also has a datastore backup of the volume's app, or null. */
   offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
+  /** True after disaster recovery, until the volume's data has been restored. */
+  isAwaitingRestore: z.boolean().optional(),
+  /** Why the last attempt at that restore failed. It is null while the restore runs or waits for a machine. */
+  restoreError: reasonSchema.nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
   outcome: outcomeSchema.nullable(),
@@ -76,6 +80,7 @@ export type Planned = Inferred<typeof plannedSchema>
 
 export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume
+  const isAwaitingRestore = awaitsRecovery(volume, view)
   return {
     claim,
     machine,
@@ -83,9 +88,12 @@ export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
     path,
     isScheduled: policy.method !== null && Boolean(view.everyMs),
     backup: record?.backup ?? null,
-    places: awaitsRecovery(volume, view) ? [] : placesOf(record),
+    places: isAwaitingRestore ? [] : placesOf(record),
     otherServer: otherServerOf(volume, view),
     offSite: offSiteOf(volume, view),
+    isAwaitingRestore,
+    restoreError:
+      isAwaitingRestore && record?.restoreFailedIn === view.cluster && !record.order ? record.fault : null,
     problems: problemsOf(volume, view).map(({ message, hint }) => ({ message, hint })),
     order: record?.order ? { id: record.order.id, progress: record.order.progress } : null,
     outcome: record?.outcome ?? null,

@@ -9,7 +9,7 @@ export const COMMAND = 'muster.dev/backup-command'
 export const CONTAINER = 'muster.dev/backup-container'
 export const DUMP_FILE = 'muster.dev/backup-file'
 
-/** The default limit for pausing an app. Clients tolerate this delay, and a probe fails at most once. */
+/** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
 const PAUSE_MS = 2_000
 const PAUSE_MAX_MS = 60_000
 
@@ -20,11 +20,11 @@ export const methodSchema = z.discriminatedUnion('kind', [
     command: z.string(),
     container: z.string().optional(),
     file: z.string().optional(),
-    /** How much the command wrote to its standard output. It is set after the command has run. */
+    /** The number of bytes that the dump command wrote to stdout. It is absent until the command has run. */
     printedBytes: z.number().optional(),
   }),
   z.object({ kind: z.literal('live') }),
-  /** The method for a move. The app is stopped, so the volume is read directly, without a temporary copy. */
+  /** The backup method during a volume move. The app is stopped, so no temporary copy of the volume is needed. */
   z.object({ kind: z.literal('stopped') }),
 ])
 export type Method = Inferred<typeof methodSchema>

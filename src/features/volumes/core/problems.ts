@@ -12,13 +12,13 @@ import {
   type Reason,
 } from './record.ts'
 
-/** A backup is overdue this long after its interval, which leaves time for the backup and some retries. */
+/** The grace period after a volume backup is due, before it is reported as overdue. It allows for a few retries. */
 const GRACE_MS = 30 * 60_000
 /** The status shows at most this many problems. `muster volume list` shows all of them. */
 const PROBLEMS_MAX = 32
 
 export const SPARSE_HINT =
-  'free disk space, or install restic 0.15 or later there: restic 0.14 restores sparse files at their full size'
+  'free disk space, or install restic 0.15 or later on that machine: restic 0.14 restores sparse files at their full size'
 
 export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
   const all = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
@@ -33,7 +33,8 @@ const UNSCHEDULED: HostProblem = {
 }
 
 /**
- * Whether a backup is overdue. One dated in the future counts too, so that a wrong clock cannot hide missed backups.
+ * Whether a backup is overdue. A backup dated far in the future also counts, so a wrong clock cannot hide missed
+ * backups.
  */
 const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
   Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + GRACE_MS
@@ -87,7 +88,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`; or annotate the claim with ${COMMAND}, or ${HOW}=live if it has only plain files (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
     )
   if (backup?.isShrunk)
     warn(
@@ -103,7 +104,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
   )
     warn(
       `volume.not-off-site.${claim}`,
-      `${claim} has no recent off-site backup: ${withApp.length > 0 ? 'its last sound copy in the folder or bucket is overdue' : 'no datastore backup in the folder or bucket contains its app'}`,
+      `${claim} has no recent off-site backup: ${withApp.length > 0 ? 'its last usable copy in the folder or bucket is too old' : 'no datastore backup in the folder or bucket contains its app'}`,
       'fix the other backup problems that `muster status` shows on the servers; muster then catches up automatically',
     )
   const lacking = copies.find((copy) => copy.fault !== null)
@@ -118,7 +119,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
-      `${save} verifies the backups again; if that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
+      `run ${save} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
   return found
 }

@@ -1,4 +1,4 @@
-/** Determines which failures a volume's backups would survive (rule 18). */
+/** Determines which failures a volume's backups would survive (rule 18 of docs/protocol.md). */
 import {
   awaitsRecovery,
   type ClusterView,
@@ -18,7 +18,10 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
   return times
 }
 
-/** Returns the server that has the newest backup, unless the backup would be lost with the volume's machine. */
+/**
+ * Returns the server that stores a volume's newest backup. Returns null if that backup is unusable, or if it is on the
+ * same machine as the volume.
+ */
 export function otherServerOf(volume: LocalVolume, view: ClusterView): string | null {
   const [copy] = volume.record?.copies ?? []
   if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null

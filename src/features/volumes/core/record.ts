@@ -65,6 +65,10 @@ const copySchema = z.object({
 })
 export type Copy = Inferred<typeof copySchema>
 
+/** The encrypted `config` and key file of a restic repository. */
+export const templateSchema = z.object({ config: z.base64().max(4_096), key: z.base64().max(4_096) })
+export type RepositoryTemplate = Inferred<typeof templateSchema>
+
 export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean() })
 
 /** The backup state that is stored for each volume. Times are in milliseconds since 1970. */
@@ -80,10 +84,15 @@ export const recordSchema = z.object({
   left: z.array(z.string()).default([]),
   /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
+  /** The template of the backup server's repository, from which the next backup server creates its own. */
+  template: templateSchema.optional(),
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
-  /** The sequence number of the last backup. `baseline` is the size against which the next is checked for shrinkage. */
+  /**
+   * The last backup's sequence number. The next backup's size is compared with `baseline` to detect a volume that
+   * shrank.
+   */
   serial: z.number().optional(),
   baseline: z.number().optional(),
   /** The state of the newest backup in each backup location. The backup server comes first. */
@@ -92,8 +101,10 @@ export const recordSchema = z.object({
   copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
+  /** The ID of the cluster in which the last attempt at disaster recovery failed. `fault` has the error. */
+  restoreFailedIn: z.string().optional(),
   order: orderSchema.nullable().default(null),
-  /** A new value aborts the scheduled backup that is running. */
+  /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
   /** The result of the last requested backup, restore or move. */
   outcome: outcomeSchema.nullable().default(null),
@@ -109,7 +120,7 @@ export interface LocalVolume {
   readonly policy: Policy
   /** The PersistentVolume. */
   readonly object: object
-  /** Null until a server has run a job for the volume. */
+  /** The volume's stored backup state, or null until a server has run a job for the volume. */
   readonly record: VolumeRecord | null
 }
 
@@ -120,7 +131,7 @@ export interface Machine {
   readonly address: string
   readonly isServer: boolean
   readonly alive: boolean
-  /** Kubernetes is running on the machine. */
+  /** Whether Kubernetes is running on the machine. */
   readonly isReady: boolean
   /** True if a taint keeps apps off this server. Such a server may exist only for quorum, and have a small disk. */
   readonly isTainted?: boolean
@@ -138,7 +149,7 @@ export interface ClusterView {
    */
   readonly everyMs: number | null
   readonly now: number
-  /** The names of this server's off-site destinations: its backup directory and its S3 bucket. */
+  /** The names of the backup directory and S3 bucket to which this server copies backups. Empty in a recovery drill. */
   readonly external: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
   placesWithApp(volume: LocalVolume): readonly string[] | null
@@ -156,6 +167,6 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
 export const placesOf = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
 
-/** Changes with every order, takeover and cancellation, each of which supersedes the jobs that started earlier. */
+/** Returns a fencing token that changes whenever a volume operation is requested, taken over or cancelled. */
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`

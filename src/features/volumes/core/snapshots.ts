@@ -13,7 +13,7 @@ export const snapshotIdSchema = z.string().regex(/^[0-9a-f]{64}$/)
 
 export const snapshotSchema = z.object({
   id: snapshotIdSchema,
-  /** Unix milliseconds by the backup server's clock. Copies in other repositories have the same value. */
+  /** The backup time in Unix milliseconds, by the backup server's clock. All copies of a backup have the same value. */
   at: z.number(),
   kind: copyKindSchema,
   bytes: z.number().min(0),
@@ -23,10 +23,14 @@ export const snapshotSchema = z.object({
   /** The name of the PersistentVolume, which changes when a claim is deleted and recreated. */
   volume: z.string().max(253),
   cluster: z.string().max(128),
-  /** A sequence number that orders a claim's backups even if clocks are wrong. It is at least `at`. Absent in 0.3.0. */
+  /**
+   * A sequence number that orders a claim's backups even if clocks are wrong. It is never less than the timestamp `at`.
+   * Backups from muster 0.3.0 lack this field.
+   */
   serial: z.coerce.number<number>().optional(),
   /**
-   * The size of the previous usable backup, for detecting a volume that shrank. 0 accepts any size. Absent in 0.3.0.
+   * The size of the previous usable backup, used to detect a volume that shrank. A value of 0 disables the check.
+   * Backups from muster 0.3.0 lack this field.
    */
   baseline: z.coerce.number<number>().optional(),
 })
@@ -66,9 +70,9 @@ export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): rea
   all.some(test) ? all.filter(test) : all
 
 /**
- * Chooses the backup to restore (rule 19). Of several copies of that backup, it returns the first.
- * @param cluster the cluster whose backups are preferred, because a test cluster in a recovery
- * drill writes to the same bucket
+ * Chooses the backup to restore (rule 19 of docs/protocol.md). If several locations have that backup, it returns the
+ * copy that is listed first.
+ * @param cluster backups from this cluster are preferred, because a test cluster may write to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
@@ -90,7 +94,8 @@ export function chooseSnapshot<T extends Snapshot>(
 }
 
 /**
- * Describes backups that an operator may prefer to the chosen one. Any entry in `doubts` blocks an automatic restore.
+ * Describes other backups that the user might want to restore instead of `chosen`. The result has `notes`, which are
+ * informational, and `doubts`, which are serious enough to prevent an automatic restore.
  */
 export function alternativesTo(
   chosen: Snapshot,
@@ -119,14 +124,14 @@ export function alternativesTo(
     ],
     notes: [
       ...mention(
-        'a backup of an earlier claim of this name',
+        'a backup of an earlier claim with the same name',
         (one) => !isLater(one) && one.volume !== chosen.volume,
       ),
       ...mention(
         'a backup with a later date from a wrong clock',
         (one) => !isLater(one) && one.at > chosen.at,
       ),
-      ...mention('a newer backup by another cluster', (one) => isLater(one) && !isOurs(one)),
+      ...mention('a newer backup from another cluster', (one) => isLater(one) && !isOurs(one)),
     ],
   }
 }
@@ -144,10 +149,12 @@ const PERIODS = [
 ] as const
 
 /**
- * Returns the backups to prune (rule 20). Inconsistent backups, backups of a shrunk volume and backups of a recreated
- * claim each form a series with its own retention, so that they displace no good backups. A whole series expires once
- * good backups exist from eight different later weeks. Because weeks are counted, one wrong date cannot expire a
- * series.
+ * Returns the volume backups to prune (rule 20 of docs/protocol.md).
+ *
+ * Retention is applied separately to each group of backups, so that suspect backups never push out good backups.
+ * Backups are grouped by cluster, PersistentVolume, backup method, and whether the volume had suddenly shrunk. A whole
+ * group is pruned once newer good backups exist from eight different weeks. An age limit is not used, because a single
+ * backup with a wrong date could then expire a group.
  */
 export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
   const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)

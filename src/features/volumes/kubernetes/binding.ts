@@ -1,6 +1,7 @@
 /**
- * Deletes a claim's PersistentVolume and re-creates it. Node affinity is immutable, so a move needs a new object anyway.
- * While the object is missing, no pod of the claim can start, so muster does not have to scale any workload.
+ * Deletes a claim's PersistentVolume object before a restore or move, and recreates it afterwards. In between, no pod
+ * that uses the claim can start, so muster does not have to scale down the app. A move also needs the new object
+ * because a PersistentVolume's node affinity is immutable.
  */
 
 import * as z from 'zod'
@@ -13,7 +14,9 @@ import { persistentVolumeSchema } from '../../../host/observe/health/workload-sc
 const VOLUMES = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED = 'local.path.provisioner/selected-node'
-/** Deleting takes three requests, plus retries after conflicts with Kubernetes' controllers. */
+/**
+ * The maximum number of steps to delete a PersistentVolume. Three are needed, and the rest allow for conflict retries.
+ */
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
@@ -48,7 +51,7 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
       if (!hasStatus(error, 409)) throw error
     }
   }
-  throw new Error('Kubernetes does not delete the PersistentVolume')
+  throw new Error('could not delete the PersistentVolume after repeated attempts')
 }
 
 /**
@@ -72,7 +75,8 @@ export async function bindVolume(
       !present.metadata.deletionTimestamp &&
       present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
     if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
-      // Change the resourceVersion, so that a delayed write from a server that previously ran this operation fails.
+      // The PersistentVolume is already correct, but annotate it to change its resourceVersion. If another server ran
+      // this job before, any delayed write from that server then fails with a conflict.
       const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
       return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
     }

@@ -19,7 +19,10 @@ const COMMAND_MS = 3_600_000
 /** The first byte of each message is its channel. This channel carries the command's result. */
 const STATUS_CHANNEL = 3
 const STDOUT_CHANNEL = 1
-/** Runs $0 with pipefail, so that `pg_dump | gzip` fails if pg_dump does. The sh of Debian 12 lacks that option. */
+/**
+ * A shell script that runs the command in $0 with pipefail, so that `pg_dump | gzip` fails if pg_dump does. Debian 12's
+ * sh lacks pipefail, so the script also tries bash, and as a last resort runs without pipefail.
+ */
 const WITH_PIPEFAIL =
   'for s in sh bash; do $s -o pipefail -c : && exec $s -o pipefail -c "$0"; done; exec sh -c "$0"'
 /** The size limit for a WebSocket message, which is well above the 32 KiB that Kubernetes sends at a time. */
@@ -54,7 +57,7 @@ export async function execInContainer(
       if (!Buffer.isBuffer(data) || data[0] !== STATUS_CHANNEL) continue
       const end = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
       if (end?.status === 'Success') return printedBytes
-      // The full message is not shown, because it quotes the command, which may contain a password.
+      // Report only the exit code. Kubernetes' error message quotes the command, which may contain a password.
       if (end !== undefined)
         throw failed(/exit code:? \d+/.exec(end.message)?.[0] ?? 'it could not be started with sh')
     }

@@ -28,8 +28,8 @@ const detailsSchema = z.object({
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
-  // While an operation runs, use its saved copy of the PersistentVolume, because a restore or move
-  // deletes the real one.
+  // A restore or move temporarily deletes the PersistentVolume object. Include the copy that is saved with each running
+  // job (`order`), so that the volume stays in the list.
   const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
     [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),

@@ -28,7 +28,7 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
       isBare: metadata.ownerReferences.length === 0,
       isLeaving: isTerminating,
       claims: claimsOf(pod),
-      /** The first running container that can write to the volume, and has `containerName` if that is given. */
+      /** The pod's first running container that mounts the volume read-write, filtered by `containerName` if given. */
       writer: container === undefined ? null : { namespace, name: metadata.name, container },
     }
   })

@@ -81,7 +81,10 @@ export async function changeRecord(
 const fenceOf = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
-/** Like `changeRecord`, but throws if another job has superseded the one that read `volume` (rule 21). */
+/**
+ * Like `changeRecord`, but throws if another job has superseded the one that read `volume` (rule 21 of
+ * docs/protocol.md).
+ */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
   changeRecord(server, volume, (record) => {
     if (fenceOf(record) !== fenceOf(volume.record)) throw new Error('another job has superseded this backup')

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Method } from '../core/policy.ts'
 import { type Pace, runTool } from '../tools.ts'
 
-/** More output than this is taken to be the dump itself, not progress messages. */
+/** If a dump command prints more bytes than this, muster assumes that it wrote the dump to stdout by mistake. */
 const PRINTED_BYTES_MAX = 64 * 1024
 /** Some file systems round timestamps down to whole seconds. */
 const TIMESTAMP_MS = 1_000

@@ -18,13 +18,15 @@ export interface CopyOptions extends Pace {
 }
 
 /**
- * How often a consistent copy is attempted. An attempt can fail if a database checkpoint or pod
- * start coincides with it.
+ * The maximum number of attempts at a consistent copy. A database checkpoint or a pod start can make an attempt fail.
  */
 const ATTEMPTS = 2
-/** The delay between two attempts, in which the app works off the requests that queued during the pause. */
+/** The delay between copy attempts, which lets the app process the requests that queued up while it was paused. */
 const BETWEEN_MS = 5_000
-/** If the initial copy takes longer than this, it is repeated, so that less remains to copy while the app is paused. */
+/**
+ * A volume is first copied while its app runs. If that takes longer than this, a second pass copies the changes made in
+ * the meantime, which shortens the final pass for which the app is paused.
+ */
 const AHEAD_MS = 5_000
 
 /**
@@ -65,7 +67,7 @@ async function attempt(
   const copyRest = async (rest: Pace): Promise<void> => {
     const copied = await mirror.update(present, () => mappedInodes(pods), rest)
     await mirror.removeStaleAttributes(copied, rest)
-    // A difference means that a newly started pod or a host process wrote during the copy.
+    // Check that the volume is unchanged, because a new pod or a host process may have written during the copy.
     if (!isSameTree(copied, await readTree(volume, rest)))
       throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
   }

@@ -1,9 +1,10 @@
 /**
- * Maintains a mirror: a local copy of a volume that is kept between backups. An update deletes or patches the files
- * that may have changed, and then runs cp to add the missing files.
+ * Maintains a mirror: a local copy of a volume that is kept between backups. An update deletes or patches the mirror's
+ * outdated files, and then runs cp to add the missing files.
  *
- * A file is skipped if its stamp (inode, size and ctime) is the same as when it was copied. A stamp is trusted only if
- * the file was neither memory-mapped for writing nor recently changed. A later mapping updates ctime at its first write.
+ * A file counts as unchanged if its stamp (inode, size and ctime) is the same as when it was copied. Files that had
+ * just been modified or were memory-mapped for writing at that time are always copied again, because they can change
+ * without a new ctime. Mappings created after the copy are safe, because their first write updates ctime.
  */
 import { constants } from 'node:fs'
 import { copyFile, mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises'
@@ -20,15 +21,20 @@ import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
 /**
- * A file that changed within this time is copied again, because ctime is coarse and a write may still be in progress.
+ * If a file was modified less than this long before it was copied, the next pass copies it again. Its ctime cannot
+ * prove that the copy is current, because ctime has a coarse resolution and a write may have been in progress.
  */
 export const SETTLED_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
-/** A patched file gets an mtime this far in the future, so that `cp --update` skips it. */
+/**
+ * After a file's copy has been updated block by block, its mtime is set this far into the future. This keeps the
+ * subsequent `cp --update` from copying the whole file again.
+ */
 const AHEAD_MS = 86_400_000
 
 /**
- * The saved metadata of the copied files. It is discarded after a reboot, because the copies are never synced to disk.
+ * The index of the files that are up to date in a volume's local copy. The index is valid only until the next reboot,
+ * because the copied files are not synced to disk and a power cut may have corrupted them.
  */
 const stampsSchema = z.object({
   boot: z.string().refine((boot) => boot === bootId()),
@@ -57,8 +63,8 @@ export class Mirror {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
     const text = await readFile(this.#stampsFile, 'utf8').catch(() => '')
     this.#trusted = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
-    // Invalidate the saved file metadata first, so that a crash during the update cannot make stale
-    // copies look current.
+    // Clear the on-disk index of up-to-date files before changing the volume's local copy. Otherwise, after a crash,
+    // the index could list a partly written file as up to date.
     await writeFile(this.#stampsFile, 'null')
     const clone = `${this.#stampsFile}.clone`
     this.#bytesMax = await foreignMirrorLimit(this.#volume)
@@ -84,7 +90,7 @@ export class Mirror {
     const wanted = await readTree(this.#volume, pace)
     if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax)
       throw new NoRoom(
-        'the volume is or contains a mount point, so its mirror would be on another disk; use a subdirectory of the mounted disk as the volume',
+        'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
     if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
@@ -141,7 +147,8 @@ export class Mirror {
       this.path,
     ]
     await runTool('rsync', args, { ...pace, input }).catch((error: unknown) => {
-      // Ignore that rsync is not installed, because a stale extended attribute is no reason to fail the backup.
+      // Ignore the error if rsync is not installed. rsync only removes outdated extended attributes from the volume's
+      // copy here, and the backup is usable without that step.
       if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
     })
   }
@@ -160,7 +167,10 @@ export class Mirror {
   }
 }
 
-/** Whether a file is worth patching in place. Hard-linked and mostly sparse files are left to cp. */
+/**
+ * Whether a file is large enough that its copy should be updated block by block. Hard-linked and mostly sparse files
+ * never qualify, and are copied whole with cp.
+ */
 const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   entry?.type === 'f' &&
   entry.links === 1 &&
@@ -175,7 +185,10 @@ function diskBytesOf(tree: Tree): number {
   return sizes.values().reduce((sum, bytes) => sum + bytes, 0)
 }
 
-/** Runs a command on many paths. It ignores the abort signal, because killing xargs would leave the command running. */
+/**
+ * Runs a command on many paths with xargs. It cannot be aborted, because killing xargs would leave its child process
+ * running.
+ */
 async function forEach(
   paths: readonly string[],
   cwd: string,

@@ -5,7 +5,10 @@ import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mo
 import { VolumeError } from '../errors.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
-/** The largest fraction of a disk that a volume's local copy may use if the volume's data is on a different disk. */
+/**
+ * A backup first copies a volume to the disk that holds the volume's parent directory. If the data comes from another
+ * mounted disk, which may be much larger, the copy may use at most this fraction of the destination disk.
+ */
 const FOREIGN_MIRROR_SHARE = 0.1
 
 export const isWithin = (path: string, directory: string): boolean =>
@@ -41,7 +44,10 @@ export async function requireNoMounts(path: string, hint: string): Promise<void>
   if (mount !== undefined) throw new VolumeError(`${mount.point} is a mount point`, hint)
 }
 
-/** Returns the size limit for a volume's local copy if another disk is mounted in the volume, and otherwise null. */
+/**
+ * Returns how many bytes the staging copy for a volume's backup may use, or null for no limit. The limit applies if a
+ * separate disk is mounted in the volume, because that disk's data could fill the disk that holds the copy.
+ */
 export async function foreignMirrorLimit(volume: string): Promise<number | null> {
   const outer = mountOf(await readMounts(), dirname(volume))
   if ((await mountsWithin(volume)).every(({ source }) => source === outer?.source)) return null

@@ -5,7 +5,7 @@ import type { Entry } from './tree.ts'
 
 const READ_BYTES = 4 * 1024 ** 2
 const WRITE_BYTES = 128 * 1024
-/** The app may have replaced the file with a symlink or a FIFO since it was listed. */
+/** The flags for opening a file safely, even if the app has replaced it with a symlink or a FIFO. */
 const SAFE_READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 
 export const patchBuffers = () => [Buffer.allocUnsafe(READ_BYTES), Buffer.allocUnsafe(READ_BYTES)] as const

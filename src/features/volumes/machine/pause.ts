@@ -16,19 +16,25 @@ const V1 = { control: 'freezer.state', on: 'FROZEN', off: 'THAWED', state: 'free
 const V2 = { control: 'cgroup.freeze', on: '1', off: '0', state: 'cgroup.events', frozen: 'frozen 1' }
 const freezerOf = (pod: string) => (existsSync(join(pod, V1.control)) ? V1 : V2)
 
-/** Freezes the cgroups for each line on stdin, and thaws them when stdin closes or the timeout expires. */
+/**
+ * A shell script that freezes the given cgroups whenever it reads a line from stdin. It thaws them when stdin closes or
+ * its timeout expires.
+ */
 const GUARD = `
 seconds=$1 on=$2 off=$3; shift 3
 trap : HUP INT TERM
 timeout "$seconds" sh -c 'while read -r _; do for file; do echo "$0" > "$file"; done; done' "$on" "$@"
 for file; do echo "$off" > "$file"; done`
 
-/** The fraction of the maximum pause after which the pods are thawed. The rest allows for freezing and thawing. */
+/**
+ * Frozen pods are thawed after this fraction of the maximum allowed pause. The margin is needed because freezing and
+ * thawing also take time.
+ */
 const WAIT_SHARE = 0.95
 
 /**
- * Runs a job while the pods are paused, and returns the length of the pause in milliseconds.
- * @param note a file that lists the paused cgroups, for {@link thawNoted}
+ * Runs a job while the pods' cgroups are frozen, and returns the length of the pause in milliseconds.
+ * @param note the file in which the frozen cgroups are recorded, so that {@link thawNoted} can thaw them after a crash
  * @throws InconsistentCopy if the pods resumed before the job was done
  */
 export async function whilePaused(

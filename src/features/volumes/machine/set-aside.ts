@@ -16,7 +16,7 @@ export class SetAsideCopies {
   readonly #writes = new SerialQueue()
   #paths: readonly string[] = []
 
-  /** @param file lists the directories that are searched for copies */
+  /** @param file stores the list of directories to search for old volume data that restores and moves left behind */
   constructor(file: string) {
     this.#file = file
   }
@@ -36,7 +36,7 @@ export class SetAsideCopies {
     return aside
   }
 
-  /** Returns the paths of all copies, oldest first. */
+  /** Returns the directories of old volume data that restores and moves left behind, oldest first. */
   async scan(): Promise<readonly string[]> {
     const paths: string[] = []
     for (const directory of (await readPaths(this.#file)).filter(existsSync))
@@ -46,7 +46,10 @@ export class SetAsideCopies {
     return paths
   }
 
-  /** Returns a status problem, and so raises an event, for each of the newest DIR.aside-TIME directories. */
+  /**
+   * Returns a status problem for each of the newest directories of old volume data that restores and moves left behind.
+   * Each problem also raises an event.
+   */
   problems(): HostProblem[] {
     return this.#paths.slice(-PROBLEMS_MAX).map((path) => ({
       code: `volume.set-aside.${timeOf(path)}`,

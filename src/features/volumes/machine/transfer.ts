@@ -73,7 +73,7 @@ export class Transfers {
         const child = spawn('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] })
         return new Promise((resolve) => child.on('close', resolve).on('error', () => undefined))
       })
-    // Errors of the receiving rsync are ignored here, because the sending machine reports them.
+    // Start an rsync daemon for each connection. Its errors are ignored, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
       runs.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
     })
@@ -101,8 +101,9 @@ export class Transfers {
   }
 
   /**
-   * Runs one rsync pass. rsync's size and mtime check misses some writes, so files whose ctime changed, and files that
-   * were memory-mapped or being written during the last pass, are sent explicitly.
+   * Sends a volume's changes to the target machine with rsync. rsync compares only size and mtime, which misses some
+   * writes. A file is therefore also resent if its ctime has changed, or if it was memory-mapped or being written
+   * during the previous transfer.
    */
   async send({ path, order, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
     const pace = { signal, isUrgent: true }

@@ -34,7 +34,7 @@ import { ASIDE_SUFFIX, SetAsideCopies } from './set-aside.ts'
 import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
-/** A volume's mirror (its local copy for backups) is deleted if no backup has used it for this long. */
+/** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
 const UNUSED_MS = 2 * DAY_MS
 
 const beside = (path: string, ...parts: string[]): string =>
@@ -43,8 +43,8 @@ const beside = (path: string, ...parts: string[]): string =>
 export class VolumeMachine {
   readonly setAside: SetAsideCopies
   /**
-   * When a server last inspected each volume. It does so just before a dump command, so a new dump
-   * must be newer than this.
+   * When a server last inspected each volume. Servers inspect a volume just before running its dump command, so an
+   * older file cannot be the new dump.
    */
   readonly #lookedAt = new Map<string, number>()
   readonly #directory: string
@@ -97,6 +97,7 @@ export class VolumeMachine {
     fetch: this.#queued(fetchBeside),
     swap: this.#queued((request) => this.#swap(request)),
     retire: this.#queued(async ({ path }) => {
+      await this.#transfers.stopReceiving(beside(path, 'incoming'))
       await this.#requireUnused(path)
       const aside = await this.setAside.add(path, this.#clock.now())
       await removeTree(beside(path))

@@ -44,7 +44,7 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
 /** Returns the cgroups of the pods that mount `path` or a subdirectory read-write. `path` must have no symlinks. */
 export async function writersOf(path: string, cgroups: string): Promise<string[]> {
   const disk = mountOf(await mountsOfAny(['self']), path)
-  if (disk === null) throw new Error(`no file system has ${path}`)
+  if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
   const within = join(disk.root, relative(disk.point, path), '/')
   const isOfVolume = ({ source, root, point, isReadOnly }: Mount): boolean =>
     source === disk.source &&

@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
+import { limitConcurrency } from '../../base/limit-concurrency.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { limitConcurrency } from '../../base/turns.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
@@ -43,8 +43,8 @@ const UNKNOWN_KEY = 401
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
 /**
- * The client's connection rate, which is just below the server's limit. The burst is half of the server's burst limit,
- * so that two CLI commands can run at once.
+ * The rate limit for opening connections to the remote API. It is just below the server's limit per client IP. The
+ * burst size (next constant) is half of the server's, so that two CLI commands can run at once.
  */
 const CONNECTIONS_PER_SECOND = 30
 const CONNECTIONS_BURST = 128
@@ -56,13 +56,13 @@ const SAME_MEMBER_ATTEMPTS = 20
 
 interface BoundMember {
   readonly id: NodeId
-  /** The address at which the member was reached. If it is a load balancer or DNS name, it may also lead to others. */
+  /** The address used to reach the member. A load balancer or DNS name may also route to other members. */
   readonly address: string
 }
 
 export function overHttps(site: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
-  const inTurn = limitConcurrency(CONNECTING_MAX)
+  const limited = limitConcurrency(CONNECTING_MAX)
   const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
   return {
     async open(request, signal) {
@@ -79,7 +79,7 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
         let reached: ReachedMember
         try {
           const addresses = left
-          reached = await inTurn(async () => {
+          reached = await limited(async () => {
             const early = pace.spend(1, performance.now())
             if (early > 0) await sleep(early, undefined, { signal })
             return await reach(site, addresses, wanted, signal)
@@ -112,7 +112,8 @@ function ask(
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
-      const hint = 'try again; if it was a command, check `muster history` first'
+      const hint =
+        'try again; before you repeat a change, check in `muster history` whether it was already applied'
       reject(new NoDaemonError(`${whom} closed the connection`, hint, { cause: error }))
     })
     request.end(body)
@@ -223,8 +224,8 @@ function connectTls(
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
-      // Do not report an unknown TLS key at the cluster's virtual IP as an attack, because many sites use the same
-      // private address and another site's cluster may be responding.
+      // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except
+      // when the address is the cluster's virtual IP: another site's cluster may simply use the same private IP.
       if (!isMember(id))
         return fail(
           `identifies itself as ${id}, which is not a known member`,
@@ -300,7 +301,7 @@ function unreachableError(
   }
   return new NoDaemonError(
     texts.length === 0 ? `${name} has no address` : `no member of ${name} answers: ${texts.join('; ')}`,
-    'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration; `muster context add` changes the addresses',
+    'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration. If the addresses have changed, run `muster context add` again',
   )
 }
 

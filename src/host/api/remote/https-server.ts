@@ -196,8 +196,8 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
 }
 
 /**
- * Whether `address` is on the same network interface as one of the listen addresses in `others`, and is not already
- * covered by one of them.
+ * Whether `address` shares a network interface with one of the listen addresses in `others`. Returns false if `others`
+ * already includes `address` or its wildcard address, because no extra listener is needed then.
  */
 function isBesideOneOf(others: readonly string[], address: string): boolean {
   if (others.includes(address) || others.includes(isIPv6(address) ? '::' : '0.0.0.0')) return false
@@ -209,10 +209,12 @@ function isBesideOneOf(others: readonly string[], address: string): boolean {
 
 function reject(socket: TLSSocket, error: AccessDenied): void {
   const body = JSON.stringify({ error } satisfies ErrorDocument)
-  // Status 401 tells the client to try another member, which may already know the key.
+  // On status 401 the client tries another cluster member. That helps if the client's key was added so recently that
+  // this member has not learned of it yet.
   const head = ['HTTP/1.1 401 Unauthorized', 'content-type: application/json', 'connection: close']
   socket.end([...head, `content-length: ${Buffer.byteLength(body)}`, '', body].join('\r\n'))
-  // Discard the request, because closing a socket with unread data resets it and can drop the response.
+  // Read and discard the rejected client's request. Closing a socket with unread data sends a TCP reset, and the client
+  // could then lose the error response.
   socket.resume()
   const timer = setTimeout(() => socket.destroy(), REJECTION_MS)
   socket.once('close', () => clearTimeout(timer))

@@ -9,8 +9,8 @@ import type { LookupFunction } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /**
- * If a DNS lookup takes longer than this, the cached addresses are used. That is safe, because the TLS key check
- * rejects a stale address that now belongs to another machine.
+ * If a DNS lookup takes longer than this, the result of the previous lookup is used. An outdated IP address is safe to
+ * try, because the client verifies the server's TLS key before it sends a request.
  */
 const CACHE_FALLBACK_MS = 1_000
 

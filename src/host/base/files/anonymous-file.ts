@@ -21,7 +21,8 @@ export async function anonymousFile(text = ''): Promise<FileHandle> {
 
 async function openIn(directory: string): Promise<FileHandle> {
   const path = join(directory, `muster-${randomUUID()}`)
-  // Use append mode, so that writes do not overwrite what a child process wrote after reopening the file.
+  // A child process may reopen this file as /dev/stderr, which gives it a second file offset. Append mode keeps writes
+  // through the original descriptor from overwriting what was written through the second one.
   const file = await open(path, 'ax+', 0o600)
   await rm(path)
   return file

@@ -6,7 +6,7 @@ export const CHECKSUM_LINE = /^([0-9a-fA-F]{64})[ \t]+\*?(\S+)$/
 export function checksumIn(
   list: string,
   name: string,
-): { readonly sha256: string } | { readonly fault: 'has no line' | 'has several lines' } {
+): { readonly sha256: string } | { readonly error: 'has no line' | 'has several lines' } {
   const found = list
     .split('\n')
     .map((line) => CHECKSUM_LINE.exec(line.trim()))
@@ -14,5 +14,5 @@ export function checksumIn(
     .filter((line) => basename(line[2] ?? '') === name)
   const [sha256, ...others] = new Set(found.map((line) => (line[1] ?? '').toLowerCase()))
   if (sha256 !== undefined && others.length === 0) return { sha256 }
-  return { fault: sha256 === undefined ? 'has no line' : 'has several lines' }
+  return { error: sha256 === undefined ? 'has no line' : 'has several lines' }
 }

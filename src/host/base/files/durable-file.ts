@@ -19,7 +19,7 @@ export async function writeDurably(path: string, content: Uint8Array | string, m
     }
     await rename(temporary, path)
   } catch (error) {
-    // Remove the temporary file, because the disk may be full.
+    // The write failed, possibly on a full disk. Remove the temporary file so that it does not keep using space.
     await rm(temporary, { force: true }).catch(() => undefined)
     throw error
   }

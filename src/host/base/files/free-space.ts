@@ -1,3 +1,4 @@
+/** Measures and formats free disk space. */
 import { statfs } from 'node:fs/promises'
 
 /** Returns the free space of a file system, excluding the blocks reserved for root. */

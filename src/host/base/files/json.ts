@@ -1,3 +1,4 @@
+/** Parses JSON text and files that may be invalid. */
 import { readFileSync } from 'node:fs'
 import type { ZodType } from 'zod'
 

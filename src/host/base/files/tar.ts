@@ -20,7 +20,7 @@ export async function* tarEntries(bytes: Readable): AsyncGenerator<ParsedTarEntr
   }
 }
 
-/** Discards a tar entry's body by reading it. Cancelling is unsafe, because the decoder may be at the next entry. */
+/** Reads and discards a tar entry's body. Cancelling the stream instead could affect the next entry. */
 async function skip(body: ReadableStream<Uint8Array>): Promise<void> {
   const reader = body.getReader()
   while (!(await reader.read()).done);

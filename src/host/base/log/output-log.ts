@@ -27,7 +27,8 @@ export class OutputLog {
 
   /** Opens the log for appending. The caller must close the descriptor. */
   open(): number {
-    // With O_APPEND the child continues at the new end after the file was truncated.
+    // Open with O_APPEND, because log rotation truncates the file while a child process writes to it. Otherwise the
+    // child would continue at its old offset and leave a hole of zero bytes.
     return openSync(this.path, 'a', 0o600)
   }
 
@@ -50,13 +51,14 @@ export class OutputLog {
       const start = Math.max(0, size - LOG_MAX_BYTES)
       const end = readPart(this.path, start)
       writeFileSync(before, end, { mode: 0o600 })
-      // Also keep what the child wrote during the copy, which may include a fatal error.
+      // The program may have logged more lines, such as a fatal error, while its log was copied to the rotated file.
+      // Read those lines too before the log is truncated.
       const more = readPart(this.path, start + end.length)
       truncateSync(this.path)
       appendFileSync(before, more)
       return
     } catch {
-      // Truncate the log even though the copy failed, because this log may be what filled the disk.
+      // Copying the log to the rotated file failed. Truncate the log anyway, because it may be what filled the disk.
     }
     truncateSync(this.path)
   }

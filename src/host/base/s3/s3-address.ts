@@ -19,8 +19,8 @@ const AWS =
 const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
 
 /**
- * Returns all interpretations of an S3 URL, most likely first. Outside AWS, `https://a.example/b/c` usually means
- * bucket b. Some providers serve that bucket only at b.a.example, and for others the bucket is a.
+ * Returns the buckets that an S3 URL may refer to, most likely first. Outside AWS, `https://a.example/b/c` can mean
+ * bucket `b` in path style, bucket `b` in virtual-hosted style (b.a.example), or bucket `a`.
  */
 export function possibleBuckets(address: string): BucketAddress[] {
   const { protocol, hostname, port, pathname } = new URL(address)
@@ -41,8 +41,8 @@ export function possibleBuckets(address: string): BucketAddress[] {
   const isPathOnly = aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
   const inHost =
     !isPathOnly && LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []
-  // If the URL has no path, take the bucket from a host name of the form BUCKET.REGION.DOMAIN. A shorter host name is
-  // probably an endpoint without a bucket.
+  // If the S3 URL has no path, the bucket can only be in the host name, as in `bucket.region.example.com`. A host name
+  // with fewer than four labels is assumed to contain no bucket.
   if (bucket === undefined) return domain.length > 2 ? inHost : []
   const byPath = at(hostname, bucket, below, false)
   return [byPath, ...(!isPathOnly && LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []), ...inHost]

@@ -47,7 +47,7 @@ function bytesOf(path: string): Buffer {
     const found = statSync(path)
     if (found.isFile() && found.size <= BYTES_MAX) return readFileSync(path)
   } catch (error) {
-    throw new Error(`the keys cannot be read: ${errorText(error)}`, { cause: error })
+    throw new Error(`the S3 keys cannot be read: ${errorText(error)}`, { cause: error })
   }
   throw new Error(`${path} is not an S3 credentials file`)
 }
@@ -66,7 +66,9 @@ function firstWithKeys(profiles: readonly Profile[], path: string): { name: stri
   const has = (pattern: RegExp): boolean =>
     profiles.some(({ values }) => [...values.keys()].some((name) => pattern.test(name)))
   if (has(/^(sso|rolearn|credentialprocess|loginsession)/))
-    throw new Error(`${path} says how to get keys, but contains none: muster needs an access key of its own`)
+    throw new Error(
+      `${path} configures SSO, a role or a credential process, but muster needs a static access key`,
+    )
   const lacking = has(/^accesskeyid$/) ? [] : ['aws_access_key_id']
   if (!has(/^secretaccesskey$/)) lacking.push('aws_secret_access_key')
   throw new Error(`${path} lacks ${lacking.join(' and ')}`)

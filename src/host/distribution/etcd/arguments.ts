@@ -62,7 +62,7 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
     // Take snapshots ten times as often as by default. That saves about 100 MB under load, because etcd keeps all
     // entries since the last snapshot in memory.
     '--snapshot-count=10000',
-    // One hour of history is enough for watch clients that were briefly disconnected.
+    // Compact etcd's key history to one hour, which still lets briefly disconnected clients resume their watches.
     '--auto-compaction-mode=periodic',
     '--auto-compaction-retention=1h',
     // Limit the memory-mapped database to 2 GiB (the default), so that etcd raises NOSPACE instead of filling the disk.

@@ -8,7 +8,7 @@ import { namesIn } from '../data-directory.ts'
 import { HARD_STATE, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
-/** A new cluster's first commit is within the first few hundred bytes of the log. The rest of the segment is zeros. */
+/** How many bytes of etcd's write-ahead log to read. A new cluster's first commit is in the first few hundred bytes. */
 const INSPECTED_BYTES = 16_384
 
 /** Whether etcd has created its write-ahead log but committed nothing. Returns false if the log is unreadable. */

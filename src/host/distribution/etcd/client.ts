@@ -61,7 +61,7 @@ export interface KeyRange {
 
 /** An etcd client. `url` is a member's client URL. Methods throw EtcdError. A learner serves only `status`. */
 export interface EtcdClient {
-  /** Returns the member list as that member knows it, which may be stale. */
+  /** Returns the member list from the etcd member at `url`. The list may be stale. */
   members(url: string): Promise<MemberList>
   status(url: string): Promise<MemberStatus>
   linearizableRead(url: string): Promise<void>

@@ -43,11 +43,12 @@ async function readLog(wal: string): Promise<{ name: string; records: WalRecord[
     names.map(async (name) => ({ name, records: parseSegment(await readFile(join(wal, name))).records })),
   )
   const records = files.flatMap((file) => file.records)
-  if (!records.some(({ type }) => type === METADATA)) throw new Error('etcd’s log has no cluster ID')
+  if (!records.some(({ type }) => type === METADATA))
+    throw new Error('etcd’s write-ahead log has no cluster ID')
   let crc = 0
   for (const record of records) {
     crc = crc32c(crc, record.data)
-    if (crc !== record.crc) throw new Error('a checksum in etcd’s log is not the expected one')
+    if (crc !== record.crc) throw new Error('etcd’s write-ahead log has an unexpected checksum')
   }
   return files
 }

@@ -232,7 +232,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   async whyEnd(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
-    // Once a joining member responds, the failure of its previous start is no longer reported.
+    // Report why etcd last exited until etcd works again. A member that is still joining counts as working as soon as
+    // it responds.
     const isJoining = order.action === 'join' && observed.memberState !== 'unknown'
     if (!isJoining && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
     return null
@@ -250,8 +251,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { self, members, gone, evict } = order
     const client = await this.#connect(order)
     const url = urlOf(self.address, this.#options.clientPort)
-    // A learner that never started has no name to match against the plan's `evict` list. Unnamed learners are therefore
-    // removed whenever that list is not empty.
+    // The plan's `evict` list names the etcd learners to remove, but a learner that never started has no name yet. All
+    // unnamed learners are therefore removed whenever that list is not empty.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }

@@ -11,7 +11,10 @@ const noteOf = (state: string, { epoch }: Marker): string => join(state, `cluste
 export const noteKeptClusterId = (state: string, restored: Marker, why: string): Promise<void> =>
   writeDurably(noteOf(state, restored), why)
 
-/** Warns while any server has not rejoined after the restore, since its old data could overwrite the restored data. */
+/**
+ * Returns a warning if a restore could not change etcd's cluster ID and a server has not rejoined yet. That server's
+ * old data could overwrite the restored data.
+ */
 export async function keptClusterIdWarning(
   state: string,
   order: KubernetesOrder,
@@ -23,7 +26,7 @@ export async function keptClusterIdWarning(
   return {
     code: 'datastore.cluster-id-kept',
     severity: 'warning',
-    message: `muster could not give the restored datastore a new cluster ID (${why}), so the former data of ${missing.join(', ')} could overwrite it`,
-    hint: 'this warning clears when all servers have joined again; then check that the cluster has the backup’s data, and if not, restore once more',
+    message: `muster could not give the restored datastore a new cluster ID (${why}), so the old data on ${missing.join(', ')} could overwrite the restored data`,
+    hint: 'wait until all servers have rejoined, which clears this warning. Then check that the cluster has the backup’s data, and repeat the restore if it does not',
   }
 }

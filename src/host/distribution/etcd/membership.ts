@@ -29,7 +29,8 @@ export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Pr
   if (own === undefined) {
     return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
   }
-  // An unnamed member has never started: a previous attempt added it, and this attempt can reuse it.
+  // etcd already lists a member with this machine's peer URL. If that member has no name, an earlier join attempt added
+  // the member but never started it, so it can be reused.
   if (own.name === '') return othersOf(list, joining)
   // This machine is a voting member that lost its data. Refuse to start, because the other members rely on the log
   // entries that this member ID has acknowledged.
@@ -52,9 +53,12 @@ type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly Dat
 export interface RemovalDelays {
   /** How long to wait for k3s or k0s to remove a departed node's member before muster removes it. */
   readonly removalMs: number
-  /** The delay before removing an etcd learner whose join was abandoned, in case its promotion is still under way. */
+  /**
+   * The delay before removing an etcd learner whose join was cancelled. A promotion to voter that was already requested
+   * can finish during the delay, and the member is then kept.
+   */
   readonly evictMs: number
-  /** How long to wait before removing a learner that never started. Null disables this, as k3s does it itself. */
+  /** The delay before removing an etcd learner that never started. It is null for k3s, which removes such learners. */
   readonly unstartedMs: number | null
 }
 
@@ -99,11 +103,12 @@ function reasonFor(
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
 ): { event: RemovedMember['event']; delayMs: number } | null {
   const hosts = member.peerUrls.map(hostOf)
-  // Match by address before name, because the name may now belong to another machine.
+  // Never remove the local etcd member, or a member at the address of a machine in the plan. Addresses are checked
+  // before names, because a new machine may have reused the name of a removed machine.
   if (member.isOwn || known.some(({ address }) => hosts.includes(address))) return null
   if (gone.includes(member.node)) return { event: 'datastore.removed', delayMs: removalMs }
   if (known.some(({ name }) => name === member.node)) return null
-  // Keep voters, and keep learners that respond, because they are still joining.
+  // Only unhealthy etcd learners are evicted below. A healthy learner is still joining the cluster.
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
   if (unstartedMs === null) return null

@@ -22,7 +22,7 @@ export interface EtcdObservation {
   /** Whether the local member responds but reports no leader. */
   readonly isLeaderless: boolean
   readonly isFull: boolean
-  /** The Raft commit index. It is null while there is a quorum, because it would change on every poll. */
+  /** The Raft commit index. It is reported only without a quorum, because otherwise it changes on every poll. */
   readonly logIndex: number | null
   readonly members: readonly ObservedMember[]
   readonly clusterId: string | null
@@ -46,7 +46,10 @@ export interface EtcdAddresses {
   readonly own: string
   readonly address: string
   readonly clientPort: number
-  /** The other etcd members, which supply the member list while the local member is a learner and cannot. */
+  /**
+   * The other etcd members. They are asked for the member list while the local member is a learner, because a learner
+   * does not serve that request.
+   */
   readonly others: readonly string[]
   nodeOf(member: EtcdMember): string
 }
@@ -76,7 +79,8 @@ export async function observeMembers(
   const isPeerHealthy = async ({ name, peerUrls: [url] }: EtcdMember): Promise<boolean> => {
     if (url === undefined || name === '') return false
     const answer = orNull(etcd.status(urlOf(hostOf(url), clientPort)))
-    // During startup, use a short timeout: another member that has just joined may not serve clients yet either.
+    // While the local etcd is starting (`status` is null), wait only briefly for each peer. The peer may be starting
+    // too, and a request to a starting etcd hangs.
     return (await (status === null ? within(OTHERS_ANSWER_MS, answer) : answer))?.hasLeader ?? false
   }
   return {
@@ -120,7 +124,7 @@ export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\
 const firstList = (etcd: EtcdClient, urls: readonly string[]): Promise<readonly EtcdMember[]> =>
   Promise.any(urls.map(async (url) => (await etcd.members(url)).members)).catch(() => [])
 
-/** Resolves to null after `ms`, because requests hang on an etcd that does not serve clients yet. */
+/** Returns etcd's answer, or null if it takes more than `ms`. Requests hang while etcd does not serve clients yet. */
 const within = <T>(ms: number, answer: Promise<T | null>): Promise<T | null> =>
   Promise.race([answer, sleep(ms, null, { ref: false })])
 

@@ -25,7 +25,7 @@ export function parseSegment(file: Buffer): { records: WalRecord[]; rest: Buffer
   while (at + 8 <= file.length) {
     const length = file.readUIntLE(at, 6)
     if (length === 0) break
-    if (at + 8 + length > file.length) throw new Error('a record in etcd’s log is cut short')
+    if (at + 8 + length > file.length) throw new Error('a record in etcd’s write-ahead log is truncated')
     records.push(recordOf(file.subarray(at + 8, at + 8 + length)))
     at += 8 + length + (file.readUInt8(at + 7) & 7)
   }

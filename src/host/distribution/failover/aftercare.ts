@@ -1,6 +1,7 @@
 /**
- * Cleans up after a failover: removes Node taints, and resolves pods that were detached from their ReplicaSet. Every
- * server runs this, because the leader that began the failover may be gone, and its successor may have failover off.
+ * Cleans up after a failover: removes Node taints, and deletes or reattaches pods that were detached from their
+ * ReplicaSet. Every server runs the cleanup, because the leader that began the failover may be gone, and the next
+ * leader may have failover disabled.
  */
 import { errorText } from '../../../core/base/error-text.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -15,7 +16,7 @@ import { resolveReleasedPods } from './released-pods.ts'
  * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
  */
 const FAST_POLL_MS = 400
-/** After this many fast polls, the replacement pod is evidently slow to start, and polling slows down. */
+/** How many times to poll at the fast interval while waiting for the replacement of a failed machine's pod. */
 const FAST_POLLS_MAX = 300
 const PENDING_POLL_MS = 3_000
 const IDLE_MS = 30_000
@@ -29,7 +30,8 @@ export function startFailoverCleanup(
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
-      // Do not also require a healthy datastore, because the reported health lags by seconds after an etcd election.
+      // Every server runs the cleanup, even if its status says that etcd is unhealthy. That status remains for seconds
+      // after etcd has elected a new leader, so waiting for it would delay the cleanup.
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)

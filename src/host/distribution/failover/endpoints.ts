@@ -22,10 +22,10 @@ export function readSlices(api: Requests): Promise<Slice[]> {
   return listObjects(api, `${SLICES}/endpointslices`, sliceSchema, { labelSelector })
 }
 
-/** Checks `serving` instead of `ready`, because `publishNotReadyAddresses` keeps every endpoint ready. */
+/** Whether an endpoint can take requests. `ready` is unsuitable: `publishNotReadyAddresses` makes it always true. */
 const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== false
 
-/** Returns the UIDs of the node's pods that have no substitute: none of their Services is served by another node. */
+/** Returns the UIDs of the node's pods whose Services have no serving endpoint on any other node. */
 export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`

@@ -26,9 +26,12 @@ export interface Failover {
  * attempts often fail because etcd is electing a leader, which takes 5 to 10 s in k3s.
  */
 const RETRY_MS = 200
-/** After this many failures, an etcd election is no longer the likely cause: retries slow down, with a warning. */
+/** The maximum number of fast retries, which cover an etcd election. Later retries are slower and raise a warning. */
 const FAST_RETRIES_MAX = 20
-/** The failover repeats at this interval, to catch newly scheduled pods and writes by controllers with stale caches. */
+/**
+ * How often a failed machine is marked as failed in Kubernetes again. Since the last time, new pods may have been
+ * scheduled on the machine, or a controller with a stale cache may have undone muster's changes.
+ */
 const REPEAT_MS = 5_000
 const IDLE_MS = 3_600_000
 

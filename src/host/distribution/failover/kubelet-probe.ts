@@ -7,8 +7,9 @@ import { PROBE_MS } from '../../../core/base/timing.ts'
 const KUBELET_PORT = 10_250
 
 /**
- * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because pods
- * keep running while k3s restarts. The probe always takes PROBE_MS, which gives the machine's daemon time to reply too.
+ * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because the
+ * machine is then up, and its pods keep running while k3s restarts. The probe always lasts PROBE_MS, so that muster on
+ * the probed machine also has that long to show that it is alive.
  */
 export async function isKubeletUnreachable(address: string, port = KUBELET_PORT): Promise<boolean> {
   let isUnreachable = true

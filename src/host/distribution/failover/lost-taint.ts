@@ -1,10 +1,11 @@
 /**
- * Taints a failed machine's Node, so that no pods are scheduled there until its kubelet is back. The taint's value is
- * the resourceVersion of the kubelet's Lease. A label with the same key makes tainted Nodes selectable.
+ * Taints a failed machine's Node, so that no pods are scheduled there until its kubelet is back. The taint stores the
+ * resourceVersion of the kubelet's Lease, so a different version shows that the kubelet is back. The Node also gets a
+ * label, so that a label selector can find the tainted Nodes.
  *
- * muster does not set the Node's Ready condition. If it did, a newly elected controller manager would mark all of the
- * Node's pods as not ready, even a database that is reachable again. A controller manager that kept running would mark
- * no pods, not even those that muster had missed.
+ * muster does not set the Node to NotReady, because the effect would depend on the state of kube-controller-manager. A
+ * newly elected instance would mark all of the Node's pods as not ready, even pods that are reachable again. An
+ * instance that was already running would skip its usual step of marking the Node's pods as not ready.
  */
 import { LOST } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'

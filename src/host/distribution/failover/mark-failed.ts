@@ -37,7 +37,7 @@ export async function markAsFailed(
   api: Requests,
   machine: LostMachine,
   isRepeat: boolean,
-  readVolumes: ReadReplicatedVolumes = async () => [],
+  readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const node = await readObject(api, nodePath(machine.name), nodeSchema)
   // A k0s controller may run without a kubelet, and then has no Node.
@@ -68,7 +68,8 @@ async function failOverPods(
   const last = lastPodsOn(name, slices)
   const isLast = ({ metadata }: Pod): boolean => last.has(metadata.uid)
   const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => retire(api, pod)))
-  // Later steps run even if earlier steps fail, because an admission webhook whose pod died may reject any of them.
+  // Run every failover step even if another step fails. An admission webhook that ran on the failed machine can make
+  // the API server reject some of the requests, while the others still succeed.
   await all([
     marking,
     moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
@@ -86,8 +87,9 @@ async function failOverPods(
 const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
 
 /**
- * Marks a pod as not ready. A pod annotated `end-when-lost` is deleted first, because operators such as CloudNativePG
- * wait 30 s for an unready pod to respond. The pod stays Terminating until its kubelet stops it, so its data is safe.
+ * Marks a pod as not ready. A pod annotated `end-when-lost` is also deleted, because operators such as CloudNativePG
+ * would otherwise wait 30 s for the pod to respond. Its data is safe, because the deleted pod stays Terminating until
+ * the kubelet has stopped it.
  */
 async function retire(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
@@ -111,8 +113,9 @@ const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
 const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
 
 /**
- * Releases the leader election leases that the failed machine holds, so that another server acquires them at once. The
- * host name in the holder identity (`rack-1_5c2f…`) must match exactly, because a live k3s exits if it loses a lease.
+ * Releases the leader election leases that the failed machine holds, so that another server acquires them at once. A
+ * lease is released only if its holder identity (`rack-1_5c2f…`) has exactly the failed machine's host name. Releasing
+ * a healthy server's lease by mistake would make k3s exit on that server.
  */
 async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
   if (hostName === null) return

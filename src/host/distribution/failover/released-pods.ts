@@ -1,9 +1,10 @@
 /**
- * Replaces a Service's last pod without deleting it first, because its machine may return before a new pod is ready.
- * Removing the `pod-template-hash` label releases the pod: its ReplicaSet starts another, but the Service keeps it.
+ * Replaces the last pod of a Service when the pod's machine has failed. The old pod is not deleted at first, because
+ * the machine may return before a new pod is ready. Instead, muster removes the `pod-template-hash` label: the
+ * ReplicaSet then disowns the pod and starts another, while the Service still selects the old pod.
  *
- * The released pod is deleted once another pod serves. If its kubelet returns first, the label is restored, and the
- * ReplicaSet deletes whichever pod is not ready. All state is stored on the pod, so any server can do this step.
+ * The old pod is deleted once another pod serves. If the machine returns first, the label is restored, and the
+ * ReplicaSet deletes whichever pod is not ready. All state is stored on the pod, so any server can finish the work.
  */
 import * as z from 'zod'
 import { patchObject, pathOf, type Requests, readObject } from '../kubernetes/objects.ts'

@@ -12,7 +12,7 @@ const SYSCTL_PATH = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
 /** The kernel's default timeout. Any other value was set by an operator, and is left unchanged. */
 const KERNEL_SECONDS = '120'
 const SECONDS = '5'
-/** The sysctl file is polled, because it exists only after kube-proxy has loaded the conntrack module. */
+/** How often to check the conntrack timeout sysctl, which appears only after kube-proxy loads the kernel module. */
 const POLL_MS = 10_000
 
 export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SYSCTL_PATH): ControllerLoop =>
@@ -22,7 +22,8 @@ export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SY
         await writeFile(sysctlPath, SECONDS)
       return POLL_MS
     },
-    // Errors are ignored: the sysctl may be read-only in a container, which only costs a few requests in a failover.
+    // Ignore errors, such as a read-only /proc/sys in a container. With the kernel's default conntrack timeout,
+    // failover still works, but a few more client requests are sent to the failed machine.
     onError: () => POLL_MS,
     isCoalesced: true,
   })

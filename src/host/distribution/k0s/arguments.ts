@@ -2,7 +2,7 @@
  * Builds k0s' command line, its environment, and k0s.yaml for controllers.
  *
  * A controller with neither data nor a join token creates a new cluster. Every start except the bootstrap therefore
- * passes a token (rule 4). k0s ignores the token once it has joined.
+ * passes a token (rule 4 of docs/protocol.md). k0s ignores the token once it has joined.
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
@@ -125,7 +125,7 @@ export const k0sEnvironment = (order: KubernetesOrder, path: string): Readonly<R
   ...environmentOf(order.settings, order.role),
 })
 
-/** Serialises the settings whose change requires a restart of k0s. The names of other servers are not among them. */
+/** Serialises the settings that require a k0s restart when they change. The list of other servers is excluded. */
 export function restartFingerprint(order: KubernetesOrder, paths: K0sPaths, path: string): string {
   const { version, role, self } = order
   const variables = Object.entries(k0sEnvironment(order, path)).sort()

@@ -33,7 +33,7 @@ export async function ensureBackup(
   await dropOldBackups(paths.backups)
 }
 
-/** Only a few backups are kept, because each also contains k0s' container images. */
+/** How many pre-rollout k0s backups to keep. Each backup is large, because it includes k0s' container images. */
 const BACKUPS_KEPT = 2
 const ROLLOUT_BACKUP = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 

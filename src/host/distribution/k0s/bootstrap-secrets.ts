@@ -14,7 +14,8 @@ const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
-  // Leave the Secrets alone until a token rotation reaches this server, which until then may have outdated tokens.
+  // Leave the join token Secrets alone while this server is waiting for its rollout step (`renews` is false). It may
+  // still have the old tokens, and would undo a token rotation that another server has made.
   if (!renews || secret === null || agentSecret === null) return
   const wanted = [
     bootstrapSecret('server', bootstrapToken('server', secret, made)),

@@ -90,7 +90,8 @@ export class K0sClients {
     if (apiReady && api !== null) await ensureBootstrapSecrets(order, api)
     return {
       ...datastore,
-      // Report the CA's hash as the cluster ID only after a TLS request has proved that the running k0s uses that CA.
+      // The cluster ID is the hash of the CA certificate on disk. Report the ID only if etcd or the API server has
+      // responded over TLS, which shows that the running k0s uses the certificates on disk.
       clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.own() : null,
       version: null,
       apiReady,

@@ -37,6 +37,7 @@ import {
 } from './arguments.ts'
 import { ensureBackup, makeBackup, restoreBackup, undoRestore } from './backup.ts'
 import { ensureBootstrapSecrets } from './bootstrap-secrets.ts'
+import { K0S_CIDRS } from './cidrs.ts'
 import { K0sClients } from './clients.ts'
 import { ClusterCa } from './cluster-ca.ts'
 import { asideIn, readData, setAside, setKubeletAside } from './data.ts'
@@ -121,6 +122,13 @@ export function k0sDistro(options: K0sOptions): Distro {
       order.backup === undefined
         ? forceNewK0sCluster(order, paths, k0sEnvironment(order, PATH), by)
         : restoreBackup(order, order.backup, paths, PATH, by),
+    podNetworkState: () => ({
+      rangeFile: '/etc/cni/net.d/10-kuberouter.conflist',
+      interfaces: ['kube-bridge'],
+      // kube-router marks its routes with protocol 17.
+      routes: K0S_CIDRS['cluster-cidr'].map((range) => ['root', range, 'proto', '17']),
+      bundledTools: join(paths.data, 'bin'),
+    }),
     warnings: (order, context) => k0sWarnings(order, paths, context),
     // k0s never needs a restart to repair the pod network, because kube-router restores lost routes itself.
     isPodNetworkLost: () => false,
@@ -167,6 +175,7 @@ export function k0sDistro(options: K0sOptions): Distro {
     checkBackup: () => undefined,
     exitProblem: (reason, how, failures, order) => kubernetesExitProblem(reason, how, failures, order, paths),
     kubeletApi: (order) => clients.kubelet(order),
+    currentApi: () => clients.api,
     adminCredentials: () => clients.admin(),
     close() {
       authority.stop()

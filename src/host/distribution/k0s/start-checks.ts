@@ -21,7 +21,7 @@ export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): voi
     throw rangesOverlap(
       'k0s',
       overlap,
-      'change vpn.cidr, or the range of the other network: the ranges of k0s are fixed',
+      'change vpn.cidr or the address range of the conflicting network, because the pod and service ranges are fixed in a k0s cluster',
     )
 }
 

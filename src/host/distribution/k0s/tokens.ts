@@ -57,7 +57,7 @@ export const BOOTSTRAP_LABEL = 'muster.dev/invitation'
 export function bootstrapSecret(role: Role, token: BootstrapToken): BootstrapSecret {
   const usages =
     role === 'server'
-      ? // Older k0s releases use the second spelling.
+      ? // Older k0s releases call this key `usage-controller-join`, so both keys are set.
         ['usage-bootstrap-controller-join', 'usage-controller-join']
       : ['usage-bootstrap-authentication']
   const data = {

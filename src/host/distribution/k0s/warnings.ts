@@ -21,7 +21,7 @@ export async function k0sWarnings(
   const { role, settings } = order
   const { machine, version } = context
   const wanted: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
-    [true, 'settings', 'does not know the settings that muster gives it, and does not start'],
+    [true, 'settings', 'does not support the settings that muster generates, and does not start'],
     [
       machine.isTunnel,
       'pods-on-mesh',
@@ -57,7 +57,8 @@ async function isOutdated(
   if (text === null || !text.startsWith(HEADER)) return false
   const [has, wanted] = [parse(text), k0sClusterConfig(order, context)].map((one) => {
     const { network } = networkSchema.parse(one).spec
-    // Ignore the MTU, which changes with the mesh's MTU and is applied at the next start.
+    // Leave the MTU out of the comparison, so that a change of the mesh's MTU does not cause a warning about outdated
+    // settings. k0s gets the new MTU at its next start.
     return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))
   })
   return has !== wanted

@@ -2,7 +2,8 @@
  * Builds k3s' config.yaml, command line and environment.
  *
  * User-supplied arguments go on the command line, where k3s rejects unknown flags; it would ignore them in a file.
- * `cluster-init` is never persisted: it is passed only to the one start that bootstraps the cluster (rule 4).
+ * `cluster-init` is never persisted: it is passed only to the one start that bootstraps the cluster (rule 4 of
+ * docs/protocol.md).
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
@@ -56,7 +57,7 @@ export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sCon
     ...(outsideAddress === null || replaceArgs || bypassesMesh(settings, machine)
       ? {}
       : { 'node-external-ip': [outsideAddress] }),
-    // flannel gives pods the MTU of this interface, less 50 bytes for VXLAN.
+    // flannel derives the pod MTU from its interface's MTU, minus 50 bytes for the VXLAN header.
     ...(machine.interface === null ||
     replaceArgs ||
     settings.flannel === 'none' ||
@@ -133,11 +134,11 @@ export function restartFingerprint(
 ): string {
   const kept = Object.entries(configuration).filter(([key]) => !KEYS_WITHOUT_RESTART.has(key))
   const { version, settings, role, secret, agentSecret, made } = order
-  // Tokens are part of the fingerprint, because k3s reads them only at startup.
+  // Include the tokens, so that a changed token restarts k3s. k3s reads its tokens only at startup.
   const tokens = [secret && serverPassword(secret, made), agentSecret && agentPassword(agentSecret, made)]
   const variables = Object.entries(environment).sort()
-  // Enabling registry mirrors needs a restart too, because k3s reads registries.yaml only at startup. The setting is
-  // added separately, because it does not appear in an agent's config.yaml.
+  // Include the registry mirror setting, so that changing it restarts k3s, which reads registries.yaml only at startup.
+  // Comparing config.yaml is not enough, because an agent's config.yaml does not contain this setting.
   const mirrors = settings.registry ? ['registry'] : []
   return JSON.stringify([role, version, kept, settings[role].args, variables, tokens, ...mirrors])
 }

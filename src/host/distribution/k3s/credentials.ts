@@ -27,8 +27,8 @@ export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
   syncFiles(await credentialFiles(paths))
 
 /**
- * Writes the node password durably before k3s starts. Servers accept only the first password that a node presents, and
- * k3s would present its own before flushing it to disk.
+ * Creates k3s' node password file and flushes it to disk before k3s starts. Servers accept only the first password that
+ * a node presents. k3s does not flush a password that it generates, so a power cut could lock the node out.
  */
 export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<void> {
   if (existsSync(nodePassword) && !(await isBlank(nodePassword))) return

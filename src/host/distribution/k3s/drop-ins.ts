@@ -20,7 +20,7 @@ export async function checkDropIns(config: string): Promise<void> {
         throw unreadableConfiguration(
           'k3s',
           path,
-          'it must be a map with a line for each flag, such as `disable: traefik`',
+          'the file must be a YAML map with one key for each flag, such as `disable: traefik`',
         )
       throw unreadableConfiguration(
         'k3s',

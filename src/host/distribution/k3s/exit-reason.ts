@@ -28,7 +28,8 @@ const CAUSES: CausePatterns = [
   [/too many learner members/, 'learner-waits'],
   [/address already in use/, 'port-taken'],
   ...DISK_CAUSES,
-  // This must match before `interface-missing`: some releases report an outdated node IP as a missing interface.
+  // This pattern must precede the pattern for a missing network interface. When the Node has an outdated IP, some k3s
+  // releases log an error that matches both patterns.
   [/unable to initialize network policy controller: .*(?:\bip\b|address)/i, 'former-address'],
   [
     /cannot assign requested address|no such network interface|unable to find .*interface|failed to find interface/i,
@@ -62,7 +63,8 @@ export function k3sExitReason(output: string): ExitReason {
   if (began.cause === 'never-began') return began
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
-  // A disconnected machine logs many non-fatal network errors, so prefer the line that actually stopped k3s.
+  // If the cause is unknown or is a network error, quote k3s' fatal log line instead of the line that matched. A
+  // disconnected machine logs many network errors that do not make k3s exit.
   const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
   return isVague ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
 }

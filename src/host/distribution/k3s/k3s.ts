@@ -36,7 +36,7 @@ import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { k3sPaths } from './paths.ts'
-import { PodNetwork, readFlannelBackend } from './pod-network.ts'
+import { flannelState, PodNetwork, readFlannelBackend } from './pod-network.ts'
 import { K3S } from './program.ts'
 import { repair } from './repair.ts'
 import {
@@ -94,7 +94,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
-    // An interrupted restore needs no undoing here: its data still has the old epoch, so it is moved aside as obsolete.
+    // k3s needs no rollback here. The data of an interrupted restore is still marked with the previous datastore
+    // generation (epoch), so the reconciler moves that data aside as obsolete.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
@@ -114,12 +115,14 @@ export function k3sDistro(options: K3sOptions): Distro {
       environment: { ...withNoProxy(k3sEnvironment(order, PATH), order, machine), ...K3S.environment(paths) },
     }),
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
+    podNetworkState: (order, machine) => flannelState(order.settings, machine.interface, paths.data),
     async warnings(order, { version, machine }) {
       // Check the setting first, because flannel's configuration file remains after a switch to another CNI plugin.
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
-      // Servers are not restarted automatically: several may have lost their pod network at once, risking the quorum.
+      // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
+      // restarting them together could break the etcd quorum.
       const needsManualRestart = podNetwork.isLost && order.role === 'server'
       return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
@@ -189,6 +192,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       return kubernetesExitProblem(reason, how, failures, order, paths)
     },
     kubeletApi: ({ role }) => kubeletApi(paths, role),
+    currentApi: () => clients.current?.api ?? null,
     adminCredentials: () => apiCredentials(paths, 'server'),
     close() {
       clients.close()

@@ -62,7 +62,8 @@ function container(kubevip: Kubevip, networkInterface: string | null): object {
     args: ['manager'],
     env: [
       ...Object.entries(env).map(([name, value]) => ({ name, value })),
-      // The lease identity defaults to the host name. If all hosts were `localhost`, each would act as the leader.
+      // Give kube-vip the Node name as its leader election identity. The default is the host name, so servers that are
+      // all called `localhost` would each act as the leader.
       { name: 'vip_nodename', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } },
     ],
     securityContext: { capabilities: { add: ['NET_ADMIN', 'NET_RAW'] } },

@@ -42,8 +42,8 @@ export class PodNameServers {
     const path = join(this.#etc, 'resolv.conf')
     const before = await readIfExists(path)
     if (before === null) return
-    // Do nothing if the kubelet's configuration does not refer to this resolv.conf. On k3s releases that have no
-    // kubelet configuration file, assume that the resolv.conf is in use.
+    // Do nothing if the kubelet is configured with a different resolv.conf. If this k3s release has no kubelet
+    // configuration file, assume that the kubelet uses the resolv.conf that k3s generated.
     const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
     if (kubelet?.includes(path) === false) return
     for (const file of HOST_RESOLVER_FILES) {

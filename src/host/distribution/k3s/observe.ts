@@ -82,10 +82,12 @@ export async function observeServer(
       ? null
       : observeEtcd(order, etcd, nodeOfMember, isStarting ? startupMemberState : undefined),
   ])
-  // Skip the API server while etcd is starting: the request would hang, and delay this learner's promotion.
+  // Do not query the API server until the local etcd serves clients. The request would hang, and muster cannot promote
+  // the local etcd member from learner to voter until this poll returns.
   if (datastore?.isEarly === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
   const isReady = (await api?.isHealthy('/readyz')) ?? false
-  // Skip further requests while k3s is starting, because each would open a new connection only to be rejected.
+  // Until a starting API server passes /readyz, do not ask it for its version or Nodes. It would reject the requests,
+  // and each request would cost a new connection.
   const asked = isStarting && !isReady ? null : api
   const [isSupervising, version, nodes] = await Promise.all([
     password === null || asked === null ? password === null : isSupervised(asked, password),

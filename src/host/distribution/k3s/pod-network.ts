@@ -9,8 +9,11 @@ import { readFileSync, statSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
+import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { isZero, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
+import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
+import { k3sCidrs } from './cidrs.ts'
 
 const DEVICE = 'flannel.1'
 /**
@@ -18,7 +21,10 @@ const DEVICE = 'flannel.1'
  * of k3s, which takes seconds, and for flannel's retry interval of 30 s.
  */
 const TIMEOUT_MS = 45_000
-/** A longer timeout for a k3s that was running before the daemon started, because the machine may have just booted. */
+/**
+ * How long the pod network may be missing if k3s was already running when the daemon started. The timeout is longer
+ * than usual, because the machine may have just booted.
+ */
 const ADOPTED_TIMEOUT_MS = 120_000
 
 /** flannel's backend, such as `vxlan` or `host-gw`. It is null if another CNI plugin is in use. */
@@ -36,6 +42,24 @@ export function readFlannelBackend(agentDirectory: string): FlannelBackend {
     return netConf.parse(JSON.parse(readFileSync(path, 'utf8'))).Backend.Type
   } catch {
     return null
+  }
+}
+
+/** Lists what flannel sets up on a machine. `through` names the interface that has the routes of `host-gw`. */
+export function flannelState(
+  { flannel, server }: KubernetesSettings,
+  through: string | null,
+  data: string,
+): PodNetworkState {
+  const ranges = k3sCidrs(server.args)['cluster-cidr'].flatMap((list) => list.split(','))
+  return {
+    rangeFile: '/run/flannel/subnet.env',
+    interfaces: ['cni0', DEVICE, 'flannel-v6.1', 'flannel-wg', 'flannel-wg-v6'],
+    routes:
+      flannel === 'none' || through === null
+        ? []
+        : ranges.map((range) => ['root', range, 'dev', through, 'scope', 'global']),
+    bundledTools: join(data, 'data/current/bin/aux'),
   }
 }
 

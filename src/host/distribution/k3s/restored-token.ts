@@ -1,8 +1,9 @@
 /**
- * Finishes a k3s restore. Old node passwords and addresses are cleared before any node joins; kubelets set new ones.
+ * Finishes a k3s restore. Before any node joins, muster clears the node passwords and Node addresses that came from the
+ * backup, so that the nodes can register their current values.
  *
- * The CA keys in a backup are encrypted with the backup's server token. k3s therefore starts with that token, and is
- * then rotated to the plan's token. After a power cut during the rotation either may be valid, so muster tries both.
+ * The CA keys in a backup are encrypted with the server token of that time. k3s therefore starts with the backup's
+ * token, which muster then rotates to the plan's token. After a power cut during the rotation, muster tries both.
  */
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'

@@ -16,7 +16,7 @@ export async function ensureSnapshot(
   if (readSnapshot(paths.state) === name) return
   // Create the snapshot directory here, because k3s does not create a directory that is passed with --dir.
   await mkdir(directoryOf(paths), { recursive: true, mode: 0o700 })
-  // Override any --etcd-snapshot-dir that the user has set. All releases accept that flag as --dir.
+  // Override any --etcd-snapshot-dir that the user has set. --dir is an alias that all k3s releases accept.
   const where = ['--data-dir', paths.data, '--dir', directoryOf(paths)]
   const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...where], {
     timeoutMs: SNAPSHOT_MS,

@@ -24,7 +24,7 @@ export async function checkOrder(
   const overlap = k3sCidrOverlap(settings.server.args, machine.ranges, [self, ...servers], clusterExists)
   if (overlap !== null) {
     const how = clusterExists
-      ? 'give the other network another range: k3s keeps the ranges that its cluster was created with'
+      ? 'change the address range of the conflicting network, because k3s cannot change the pod and service ranges of an existing cluster'
       : `choose another range, such as \`args: [--${overlap.flag}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
     throw rangesOverlap('k3s', overlap, how)
   }

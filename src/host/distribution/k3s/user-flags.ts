@@ -12,6 +12,6 @@ export const flagValues = (args: readonly string[], name: string): string[] =>
 export const isFlagSet = (args: readonly string[], name: string): boolean =>
   parseFlags(args).some((flag) => flag.name === name && flag.value !== 'false')
 
-/** Returns the first configuration key that is reserved for muster, also in k3s' append form `key+`. */
+/** Returns the first configuration key that only muster may set. k3s' append syntax (`key+`) is also recognised. */
 export const reservedKey = (keys: readonly string[]): string | null =>
   keys.find((key) => Object.hasOwn(reserved, key.replace(/\+$/, ''))) ?? null

@@ -141,7 +141,7 @@ async function exchange(
   }
 }
 
-/** The idle timeout of a watch. After a network failure, a half-open connection looks like a watch without events. */
+/** The idle timeout for a watch. Without a timeout, a watch on a half-open connection would wait forever. */
 const WATCH_IDLE_MS = 30_000
 
 /** Parses a watch event. An ERROR event, such as for an expired resourceVersion, fails to parse and ends the watch. */
@@ -171,7 +171,7 @@ async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
   let size = 0
   for await (const chunk of chunks) {
     size += chunk.length
-    if (size > RESPONSE_MAX_BYTES) throw new Error('the answer is too long')
+    if (size > RESPONSE_MAX_BYTES) throw new Error('the response is too large')
     yield chunk
   }
 }
@@ -200,3 +200,7 @@ const nodeSummarySchema = nodeSchema.transform(
     taints: spec.taints,
   }),
 )
+
+/** Returns metadata that makes a patch fail with status 409 if the Node has changed since it was read. */
+export const versionPrecondition = ({ resourceVersion }: KubernetesNode): object =>
+  resourceVersion === null ? {} : { resourceVersion }

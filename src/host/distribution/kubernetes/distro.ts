@@ -12,6 +12,7 @@ import type { MachineNetwork } from './machine/machine-network.ts'
 import type { RemovedNode } from './nodes/departed-nodes.ts'
 import type { KubernetesPaths } from './paths.ts'
 import type { InstalledProgram } from './program/program.ts'
+import type { PodNetworkState } from './restore/reset-pod-network.ts'
 
 /** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */
 export interface KubernetesData extends DataState {
@@ -35,7 +36,7 @@ export interface LaunchContext extends StartContext {
 }
 
 export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'note' | 'end'> {
-  /** Repairs power cut damage on disk, installs the k3s or k0s binary, and returns the binary's path. */
+  /** Repairs files that a power cut has corrupted, installs the k3s or k0s binary, and returns the binary's path. */
   install(): Promise<string>
 }
 
@@ -62,10 +63,11 @@ export interface Distro {
   checkPorts(order: KubernetesOrder): Promise<void>
   /** Writes the configuration files. It is also called while k3s or k0s runs, to prepare the next start. */
   writeFiles(order: KubernetesOrder, context: StartContext): Promise<void>
-  /** Serialises the settings whose change requires a restart of k3s or k0s. */
+  /** Serialises the settings that require a restart of k3s or k0s when they change. */
   restartFingerprint(order: KubernetesOrder, context: StartContext): string
   launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
   reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>
+  podNetworkState(order: KubernetesOrder, machine: MachineNetwork): PodNetworkState
   warnings(order: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
   sharedFiles(order: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
 
@@ -108,6 +110,8 @@ export interface Distro {
   ): HostProblem | null
   /** Connects with the kubelet's credentials, or returns null without a kubelet. The caller must close the client. */
   kubeletApi(order: KubernetesOrder): Promise<KubernetesApi | null>
+  /** Returns the client with which `observe` polls the local API server. The caller must not close it. */
+  currentApi(): KubernetesApi | null
   adminCredentials(): Promise<ClientCredentials | null>
   close(): void
 }

@@ -1,6 +1,7 @@
 /**
  * Detects a k3s or k0s server that was working and has stopped responding entirely, which no service manager notices.
- * Restarting it needs no disruption lock (rule 6), because its etcd member is unresponsive and is not in any quorum.
+ * Restarting it needs no disruption lock (rule 6 of docs/protocol.md), because its etcd member is unresponsive and is
+ * not in any quorum.
  */
 import type { ClusterObservation } from '../reconciler/observation.ts'
 

@@ -26,7 +26,7 @@ export function sendRequest(options: HttpsRequest): Promise<HttpsResponse> {
       let size = 0
       incoming.on('data', (chunk: Buffer) => {
         size += chunk.length
-        if (size > bytesMax) incoming.destroy(new Error('the answer is too long'))
+        if (size > bytesMax) incoming.destroy(new Error('the response is too large'))
         else chunks.push(chunk)
       })
       incoming.on('error', fail)

@@ -62,17 +62,13 @@ function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwor
         throw noSuchAddress(
           order.kind,
           'vip',
-          'set one with `muster config set address IP`, or use lan, mesh or a name',
+          'set a virtual IP address with `muster config set address IP`, or use lan, mesh or a host name',
         )
       return address
     }
     default:
       if (isIP(address) === 0 && !HOST.test(address))
-        throw noSuchAddress(
-          order.kind,
-          address,
-          'use lan, mesh, vip, or a name or address that reaches a server',
-        )
+        throw noSuchAddress(order.kind, address, 'use lan, mesh, vip, or a server’s host name or IP address')
       return address
   }
 }

@@ -19,7 +19,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
-import { FAILURES_SHOWN } from '../timing.ts'
+import { CONTAINER_GRACE_MS, FAILURES_SHOWN } from '../timing.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
@@ -38,13 +38,17 @@ import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
-import { type Holding, type HoldingRequest, NO_HOLDING } from './program/holdings.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
+import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
 import { isHealthy, isReady, readinessProblems } from './readiness.ts'
+import { resetPodNetwork } from './restore/reset-pod-network.ts'
+import { isRestoring, RestoredNodes } from './restore/restored-nodes.ts'
+import { awaitsRebuild, StalePods } from './restore/stale-pods.ts'
+import { stopContainers } from './restore/stop-containers.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
 import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
 import { type DesiredStart, restartReason } from './start/restart-reason.ts'
@@ -109,7 +113,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** Whether the keys and certificates from the last start have been flushed to disk. */
   #isSynced = false
   #isRemoved = false
-  /** The error message of the first exit in the current crash loop of k3s or k0s. */
+  /** The error message with which k3s or k0s first exited in the current crash loop. */
   #firstExit: string | null = null
   /**
    * When the node was last seen ready, or -Infinity if it has not been ready since muster started k3s or k0s. The
@@ -121,6 +125,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
    */
   #offeredSha256: string | null = null
   readonly #fallback: FallbackGuard
+  readonly #stalePods: StalePods
+  readonly #restoredNodes: RestoredNodes
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
@@ -133,6 +139,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
+    this.#stalePods = new StalePods(paths.state)
+    this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
@@ -237,6 +245,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async desired(order: KubernetesOrder): Promise<DesiredProgramStart> {
     const { role, revision, self } = order
+    await this.#stalePods.adopt(order)
     const program = this.#programFor(order)
     const machine = readMachineNetwork(self.address, this.#options.isAway?.() === true)
     const last = readStarted(this.#paths.state)
@@ -262,6 +271,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       hasLog: this.readData().hasLog,
       sinceReadyMs: now - this.#readyAt,
       isCutOff: this.#distro.isPodNetworkLost(),
+      hasStalePods: this.#stalePods.exist(order),
       answers: (address) => this.#target.answers(address),
     })
     if (why === null) return null
@@ -291,6 +301,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#clearManifests()
     await this.#writeFiles(order, wanted)
     const binary = await this.#repairAndInstall(order, program)
+    await this.#stalePods.clear(order, () => this.#stopPods(order, wanted))
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
@@ -317,7 +328,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       await finishBootstrap(this.#paths)
       this.#isSynced = true
     }
-    return observed
+    if (!isRestoring(order)) return observed
+    const api = observed.apiReady ? this.#distro.currentApi() : null
+    const isAnnotated = api !== null && (await this.#restoredNodes.annotate(order, api, performance.now()))
+    // Reporting the cluster ID ends the restore.
+    return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
   wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
@@ -415,7 +430,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   isReady(order: KubernetesOrder, observed: ClusterObservation): boolean {
-    return this.#isRenewed && isReady(order, observed, this.#distro.hasNode(order))
+    return this.#isRenewed && !awaitsRebuild(order) && isReady(order, observed, this.#distro.hasNode(order))
   }
 
   version(): string | null {
@@ -441,7 +456,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return readinessProblems(order, {
       observed,
       isRunning,
-      silent: this.#target.silent,
+      unreachable: this.#target.unreachable,
       told: shown,
       hasNode,
     })
@@ -488,8 +503,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return { version: program.version, sha256 }
   }
 
-  async holding(request: HoldingRequest): Promise<Holding> {
-    return (await this.#supply?.holding(request)) ?? NO_HOLDING
+  async versionReport(request: VersionQuery): Promise<VersionReport> {
+    return (await this.#supply?.versionReport(request)) ?? EMPTY_VERSION_REPORT
   }
 
   stop(): void {
@@ -527,6 +542,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const torn = [...own, ...(await removeBlankCniState(this.#options.root))]
     if (torn.length > 0) this.#reconciler.note('datastore.repaired', { torn: torn.join(' ') })
     return this.#install(order, program)
+  }
+
+  async #stopPods(order: KubernetesOrder, { machine }: StartContext): Promise<void> {
+    // Under another root directory, the machine's containers and interfaces do not belong to this daemon.
+    if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
+    this.#reconciler.loop.throwIfSuperseded(order)
+    const pods = await stopContainers('k8s.io', CONTAINER_GRACE_MS)
+    await resetPodNetwork(this.#distro.podNetworkState(order, machine))
+    this.#reconciler.note('pods.stopped', { pods, epoch: order.epoch })
   }
 
   #install(order: KubernetesOrder, program: InstalledProgram): Promise<string> {
@@ -570,7 +594,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     program: InstalledProgram | null,
   ): Promise<void> {
     const { note } = this.#reconciler
-    for (const { event, name } of await this.#distro.removeDepartedNodes(order, observed, performance.now()))
+    const [api, now] = [this.#distro.currentApi(), performance.now()]
+    const lost = api === null ? [] : await this.#restoredNodes.release(order, observed.nodes, api, now)
+    const gone = [...new Set([...order.gone, ...lost])]
+    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now))
       note(event, { name })
     for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
     const { snapshot, settings } = order

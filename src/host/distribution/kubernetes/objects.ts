@@ -13,7 +13,7 @@ export function parseResponse<T>(schema: z.ZodType<T>, body: string): T {
   const value = jsonOrNull(body)
   const parsed = value === null ? null : schema.safeParse(value)
   if (parsed?.success) return parsed.data
-  const message = parsed === null ? 'the answer is not JSON' : z.prettifyError(parsed.error)
+  const message = parsed === null ? 'the API server’s response is not JSON' : z.prettifyError(parsed.error)
   throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', message, null)
 }
 
@@ -28,11 +28,13 @@ export interface ListOptions {
   readonly fieldSelector?: string
   /** Makes HTTP 404 an error. By default, a kind that the API server does not serve yields an empty list. */
   readonly isRequired?: boolean
+  /** The page size, for kinds whose objects can be very large. */
+  readonly limit?: number
 }
 
-/** A page of this size has a few megabytes, so parsing it does not delay the daemon's heartbeats. */
+/** The number of objects per page. A page of a few megabytes is parsed without delaying the daemon's heartbeats. */
 const PAGE_ITEMS = 250
-/** Enough pages for 150,000 pods, the most that Kubernetes supports. */
+/** The maximum number of pages in a list. It allows for 150,000 pods, the most that Kubernetes supports. */
 const PAGES_MAX = 600
 
 /** Lists all objects of a collection, page by page. `path` must not have a query string. */
@@ -40,7 +42,7 @@ export async function listObjects<T>(
   api: Requests,
   path: string,
   item: z.ZodType<T>,
-  { isRequired = false, ...selectors }: ListOptions = {},
+  { isRequired = false, limit = PAGE_ITEMS, ...selectors }: ListOptions = {},
 ): Promise<T[]> {
   const schema = z
     .object({
@@ -49,10 +51,10 @@ export async function listObjects<T>(
     })
     .refine(
       ({ metadata, items }) => metadata !== undefined || items !== undefined,
-      'the answer is not a list',
+      'the API server’s response is not a list',
     )
   const items: T[] = []
-  const query = new URLSearchParams({ ...selectors, limit: String(PAGE_ITEMS) })
+  const query = new URLSearchParams({ ...selectors, limit: String(limit) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
     const url = `${path}?${query}`
     const page = isRequired
@@ -62,7 +64,7 @@ export async function listObjects<T>(
     if (!page?.metadata?.continue) return items
     query.set('continue', page.metadata.continue)
   }
-  throw new Error(`${path} has more than ${PAGES_MAX * PAGE_ITEMS} objects`)
+  throw new Error(`${path} has more than ${PAGES_MAX * limit} objects`)
 }
 
 /** Applies a JSON merge patch, and returns the updated object. It fails if the object has changed since it was read. */

@@ -25,7 +25,7 @@ export interface KubernetesPaths {
   readonly data: string
   /** The directory with a server's datastore, CA keys and tokens, which are always moved aside together. */
   readonly server: string
-  /** etcd's `data-dir`. */
+  /** The path of etcd's data directory. */
   readonly etcd: string
   readonly marker: string
   readonly images: string

@@ -38,7 +38,7 @@ export async function evictPod(
   api: Requests,
   { namespace, name, uid }: PodReference,
 ): Promise<string | null> {
-  // The precondition protects a newer pod with the same name.
+  // The UID precondition prevents the eviction of a newer pod with the same name.
   const body = { kind: 'Eviction', metadata: { name, namespace }, deleteOptions: { preconditions: { uid } } }
   const post = (apiVersion: string): Promise<string> =>
     api.request('POST', `${podPath(body.metadata)}/eviction`, { apiVersion, ...body })

@@ -9,12 +9,15 @@ import { notReady, serverUnreachable } from './problems/kubernetes-problems.ts'
 interface Observations {
   readonly observed: ClusterObservation
   readonly isRunning: boolean
-  readonly silent: readonly string[]
+  readonly unreachable: readonly string[]
   readonly told: readonly HostProblem[]
   readonly hasNode: boolean
 }
 
-/** Whether this server is an etcd voter with quorum. During bootstrap its API must be ready, so others can join. */
+/**
+ * Whether this server is a voting etcd member and has a quorum. The server that bootstraps the cluster also needs a
+ * ready API server, because the other machines join through it.
+ */
 export function isHealthy(order: KubernetesOrder, observed: ClusterObservation): boolean {
   const { memberState, hasQuorum, clusterId, apiReady } = observed
   const isExpected = order.clusterId === null || order.clusterId === clusterId
@@ -39,19 +42,19 @@ export function readinessProblems(order: KubernetesOrder, observations: Observat
 
 function whyNotReady(
   order: KubernetesOrder,
-  { observed, isRunning, silent, told, hasNode }: Observations,
+  { observed, isRunning, unreachable, told, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = order.role === 'server' && order.action === 'run' && !order.settings.external
   // If most other servers are unreachable, report a lost quorum, because k3s then crash-loops with unhelpful errors.
-  const isCut = isMember && silent.length > order.members.length / 2
+  const isCut = isMember && unreachable.length > order.members.length / 2
   if (isMember && !observed.hasQuorum && (isCut || observed.memberState === 'voter')) {
     const down = observed.members.filter((member) => !member.isHealthy && member.node !== order.self.name)
-    return [noQuorum(down.length > 0 ? down.map(({ node }) => node) : silent)]
+    return [noQuorum(down.length > 0 ? down.map(({ node }) => node) : unreachable)]
   }
   const isExplained = told.some(({ severity }) => severity !== 'info')
   if (!isRunning || isExplained || isReady(order, observed, hasNode)) return []
   const { kind, role, members } = order
-  if (role === 'agent' && members.length > 0 && silent.length === members.length) {
+  if (role === 'agent' && members.length > 0 && unreachable.length === members.length) {
     const addresses = members.map(({ address }) => address)
     const port = `agents must reach TCP port ${API_PORT} there`
     return [{ ...serverUnreachable(kind, addresses, port), severity: 'warning' }]

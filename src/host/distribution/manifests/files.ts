@@ -61,7 +61,8 @@ export async function placeManifest(
   await makeDirectoryDurably(directory.path)
   if (directory.kind === 'k3s' || existsSync(entry))
     return await replaceFile(source, manifestPath(directory, name), 0o600)
-  // Create the directory and its file atomically, because k0s deletes all objects of an empty stack directory.
+  // Build the manifest's directory elsewhere and rename it into place. If k0s saw the directory while it was still
+  // empty, k0s would delete all of the app's Kubernetes objects.
   const beside = join(dirname(directory.path), `${PREFIX}stack.new`)
   await replaceFile(source, join(beside, STACK_FILE), 0o600)
   await rename(beside, entry)

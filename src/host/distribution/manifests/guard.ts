@@ -17,7 +17,10 @@ export interface ManifestGuard {
   release(): void
 }
 
-/** Waits until the lease renewals stop. It uses `timeout` and `dd`, because dash has no `read -t`. */
+/**
+ * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. It uses `timeout` and
+ * `dd`, because dash has no `read -t`.
+ */
 const WAIT = `while [ -n "$(timeout ${MANIFEST_LEASE_MS / 1_000} dd bs=64 count=1)" ]; do :; done`
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {

@@ -27,7 +27,8 @@ import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
   /**
-   * The distribution whose manifest directory is checked at startup, to disable manifests that an earlier daemon left.
+   * The distribution to assume until the plan is known. It tells muster where to find the app manifests that a previous
+   * daemon left behind, which muster disables at startup because they may be outdated.
    */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
@@ -73,7 +74,10 @@ export class ManifestReconciler {
     return all.filter((problem) => problem !== null).slice(0, 1)
   }
 
-  /** Stops reconciling and withdraws all manifests, because k3s or k0s may keep running without the daemon. */
+  /**
+   * Stops reconciling, and disables this server's app manifest files without deleting the apps. Otherwise k3s or k0s,
+   * which may outlive the daemon, could reapply an old manifest over a newer version from another server.
+   */
   async stop(): Promise<void> {
     if (this.#order !== null) this.apply(noManifests(this.#order.kind))
     await this.#loop.stop()
@@ -94,7 +98,8 @@ export class ManifestReconciler {
   async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
     const wanted = order.isWanted ? order.planned : []
     const placed = new Set<string>()
-    // Disable outdated manifests first, because other servers assume that this server promptly stops applying them.
+    // Disable outdated manifest files before any slower work. Other servers may be about to apply a newer version, and
+    // the local k3s or k0s could overwrite that version with the outdated file.
     for (const name of await manifestNames(directory)) {
       const manifest = order.planned.find((planned) => planned.name === name)
       const onDisk = await this.#checksums.sha256(manifestPath(directory, name))

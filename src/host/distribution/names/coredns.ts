@@ -22,9 +22,12 @@ export interface PodNamesOptions extends LocalControlPlane {
   readonly log: WriteLog
 }
 
-/** How often to check for changed names. The kubelet and CoreDNS need another minute to pick up a change anyway. */
+/**
+ * How often to check whether the machines' DNS names have changed. Faster polling would gain little, because an updated
+ * ConfigMap takes about a minute to reach CoreDNS.
+ */
 const POLL_MS = 10_000
-/** How often unchanged names are reapplied, in case another program has rewritten the Corefile. */
+/** How often to rewrite the machines' DNS names to CoreDNS even if unchanged, in case its Corefile was overwritten. */
 const REAPPLY_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
@@ -98,7 +101,7 @@ export async function updateCoreDns(
     await api.request('POST', PATH, { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { [KEY]: block } })
   }
   return taken
-    ? 'CoreDNS already has settings for the domain of the machines’ names, and muster leaves them alone'
+    ? 'CoreDNS already has a configuration for the machines’ DNS domain, so muster does not add the machine names'
     : null
 }
 

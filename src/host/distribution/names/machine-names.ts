@@ -36,7 +36,8 @@ export function startMachineNames({
     if (settled?.names === names && settled.file === file) return
     try {
       const isWritten = await writeHostNames(path, interfaceName, names)
-      // After a write, check the file again in the next pass, because another program may have overwritten it.
+      // Remember /etc/hosts as up to date only if it needed no change. After a write, the next pass reads the file
+      // again, in case another program wrote to it at the same time.
       settled = isWritten ? null : { names, file }
       if (isWritten) log('info', 'names.written', { count: names.length })
       problem = null

@@ -5,7 +5,7 @@ import type { LogFields } from '../../../core/events.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
-import type { Holding, HoldingRequest } from '../kubernetes/program/holdings.ts'
+import type { VersionQuery, VersionReport } from '../kubernetes/program/version-query.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -40,7 +40,9 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   isExternal?(order: Order): boolean
   /** Whether an interrupted bootstrap left data from which k3s or k0s cannot start. */
   isBootstrapBroken?(order: Order): boolean
-  /** Whether the data comes from a first start that never completed, so that nothing depends on it. */
+  /**
+   * Whether the etcd data was left by a cluster bootstrap that never completed. No other server relies on such data.
+   */
   isUnfinished?(order: Order): boolean
   /** Whether the etcd cluster has removed this member, even if the process did not exit with that error. */
   wasRemoved?(): boolean
@@ -48,7 +50,10 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   explainForeign?(): DatastoreError | null
   /** Rolls back an interrupted restore, and returns whether there was one. */
   undoRestore?(order: Order): Promise<boolean>
-  /** Moves all data aside, the marker file last, and returns the new path. */
+  /**
+   * Moves the datastore's data to a backup directory, and returns that directory's path. The marker file, which
+   * identifies the data's cluster, moves last, so that an interrupted move leaves no unidentified data.
+   */
   setAside(epoch: number): Promise<string>
   aside(): string[]
   /**
@@ -61,7 +66,10 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   /** Starts any necessary downloads in the background, and returns whether all files are available. */
   prepare(order: Order): boolean
   desired(order: Order): Promise<Desired>
-  /** Returns why a restart is needed, or null. If the restart would fail, it throws, and the process keeps running. */
+  /**
+   * Returns the reason why the process must restart, or null if no restart is needed. Throws if the process could not
+   * be started again, so that the caller leaves it running.
+   */
   whyRestart(order: Order, desired: Desired): Promise<string | null>
   /** Prepares a start and returns the command to run, or null if the reconcile pass must be repeated. */
   start(order: Order, desired: Desired): Promise<Launch | null>
@@ -93,7 +101,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   save(order: Order, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
   offerProgram?(order: Order | null, request: ProgramRequest): Promise<ProgramOffer | null>
-  holding?(request: HoldingRequest): Promise<Holding>
+  versionReport?(request: VersionQuery): Promise<VersionReport>
   /** Cancels downloads. */
   stop(): void
 }

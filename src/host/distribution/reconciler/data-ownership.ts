@@ -1,6 +1,7 @@
 /**
  * Checks before every start that the local data belongs to the planned datastore, and writes the marker file if there
- * is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8).
+ * is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8 of
+ * docs/protocol.md).
  */
 import type { DistributionOrder } from '../../../core/plan/orders.ts'
 import {
@@ -50,7 +51,8 @@ export async function ensureOwnData(
   }
   const wasRemoved = isMember && data.wasRemoved()
   if (wasRemoved && action !== 'join') {
-    // Stop the process, or k3s would move its data away and rejoin on its own.
+    // etcd has removed this member, and the plan does not tell it to rejoin. Stop the service, or k3s would move its
+    // data away and rejoin etcd without muster's approval.
     await data.end('the datastore has removed its member')
     throw memberRemoved(data.path)
   }

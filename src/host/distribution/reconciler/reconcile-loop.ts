@@ -63,7 +63,9 @@ export class ReconcileLoop {
     this.#loop.wake()
   }
 
-  /** Switches to fast polling for a while, because an operator may be waiting for the change. */
+  /**
+   * Polls faster for a while after a process start or a new desired state, so that the status shows the result soon.
+   */
   noteChange(): void {
     this.#changedAt = performance.now()
   }

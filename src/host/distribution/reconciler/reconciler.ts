@@ -5,9 +5,9 @@
  *     data is ours → program downloaded → ports free → files written → running → learner → voter → ready
  *
  * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a reboot,
- * never starts anything before the desired state is known, and never deletes data (rules 4 and 8). It restarts a
- * program only for a new role or new settings, or if the program is already unusable, because the quorum may depend on
- * it (rule 6).
+ * never starts anything before the desired state is known, and never deletes data (rules 4 and 8 of docs/protocol.md).
+ * It restarts a program only for a new role or new settings, or if the program is already unusable, because the quorum
+ * may depend on it (rule 6 of docs/protocol.md).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -20,7 +20,11 @@ import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
 import { isLogBlank } from '../etcd/blank-log.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
-import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/program/holdings.ts'
+import {
+  EMPTY_VERSION_REPORT,
+  type VersionQuery,
+  type VersionReport,
+} from '../kubernetes/program/version-query.ts'
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -54,7 +58,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
-  /** How often this daemon has restarted a failed bootstrap, and the earliest time for the next attempt. */
+  /** How many times this daemon has retried a failed bootstrap, and the earliest time for the next attempt. */
   #bootstrapRetries = { times: 0, notBefore: 0 }
 
   constructor(
@@ -89,7 +93,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   apply(order: DistributionOrder): void {
     const before = this.#loop.order
     if (!this.#loop.apply(order)) return
-    // Only changes that affect this node reset the restart backoff.
+    // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
     if (!isDeepStrictEqual(ownPart(order), before && ownPart(before))) this.#backend.service.forgetFailures()
   }
 
@@ -111,8 +115,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return (await this.#backend.offerProgram?.(this.#ownOrder(), request)) ?? null
   }
 
-  async holding(request: HoldingRequest): Promise<Holding> {
-    return (await this.#backend.holding?.(request)) ?? NO_HOLDING
+  async versionReport(request: VersionQuery): Promise<VersionReport> {
+    return (await this.#backend.versionReport?.(request)) ?? EMPTY_VERSION_REPORT
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {
@@ -131,7 +135,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   async #pass(order: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
-    // There is no desired state yet. If old data blocks the bootstrap, poll often to notice when an operator moves it.
+    // Nothing has to run yet. Poll more often if old cluster data is on disk: that data prevents this machine from
+    // forming a cluster, so muster should notice quickly when an operator moves the data away.
     if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
     const own = this.#isOwn(order) ? order : null
     const isPrepared = own === null || this.#backend.prepare(own)
@@ -159,8 +164,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
     if (!isPrepared) return POLL_BLOCKED_MS
-    // Look for a running process again, to avoid starting a second one. The first search misses a process that a
-    // crashed daemon had forked but that had not called exec yet.
+    // Check once more for a running etcd, k3s or k0s, to avoid starting a duplicate. If the previous daemon crashed
+    // just after forking the process, the process may not have been recognisable at the earlier check.
     if (await service.adopt()) return this.#loop.pollMs()
     const launch = await this.#backend.start(order, desired)
     if (launch !== null) {
@@ -184,8 +189,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // Treat a member with corrupt data as removed once the plan tells it to rejoin, because its etcd cannot start
-        // and learn of the removal. Nothing is lost, because the other members have all the data.
+        // Also treat this etcd member as removed if its data is corrupt and the plan tells it to rejoin. Normally the
+        // local etcd reports its own removal, but it cannot start with corrupt data. Rejoining loses no data, because
+        // the other members have a copy.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -213,8 +219,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Count incomplete data as a broken bootstrap only if a previous daemon left it. Such data is moved aside and kept,
-    // so doing that after every crash would fill the disk.
+    // Do not restart an unfinished bootstrap if this daemon has already started the service, or the service is running.
+    // Each new bootstrap keeps a copy of the old data, so starting over throughout a crash loop would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)

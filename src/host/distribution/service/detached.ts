@@ -66,15 +66,20 @@ export async function startDetached(
   }
 }
 
-/** Finds a matching process in this network namespace only, because containers may share a PID namespace. */
 export async function findProcess(isIt: (pid: number) => Promise<boolean>): Promise<number | null> {
+  return (await findProcesses(isIt).next()).value ?? null
+}
+
+/** Finds matching processes in this network namespace only, because containers may share a PID namespace. */
+export async function* findProcesses(
+  isIt: (pid: number) => Promise<boolean>,
+): AsyncGenerator<number, undefined> {
   const network = await readlink('/proc/self/ns/net')
   for (const entry of await readdir('/proc')) {
     const pid = Number(entry)
     if (!/^\d+$/.test(entry) || !(await isIt(pid))) continue
-    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === network) return pid
+    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === network) yield pid
   }
-  return null
 }
 
 export function commandLineOf(pid: number): string[] {
@@ -110,7 +115,7 @@ export async function identity(path: string): Promise<string | null> {
 }
 
 /** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
-function startTimeOf(pid: number): string | null {
+export function startTimeOf(pid: number): string | null {
   const fields = processStat(pid)
   const [state, startTime] = [fields[0], fields[19]]
   return state === 'Z' || state === 'X' || startTime === undefined ? null : startTime
@@ -123,16 +128,22 @@ export const leadsSession = (pid: number): boolean => processStat(pid)[3] === St
 export function processStat(pid: number, root = '/'): string[] {
   const text = readTextOrNull(join(root, `proc/${pid}/stat`))
   if (text === null) return []
-  // The second field, the name, may hold spaces and parentheses.
+  // Split after the last parenthesis, because the process name may itself contain spaces and parentheses.
   return text.slice(text.lastIndexOf(')') + 2).split(' ')
 }
 
-async function endProcess(pid: number, isRunning: () => boolean, graceMs: number): Promise<void> {
+/** Sends SIGTERM, and SIGKILL after `graceMs`. Then waits up to `killMs` for the process to exit. */
+export async function endProcess(
+  pid: number,
+  isRunning: () => boolean,
+  graceMs: number,
+  killMs = Number.POSITIVE_INFINITY,
+): Promise<void> {
   const deadline = performance.now() + graceMs
   signal(pid, isRunning, 'SIGTERM')
   while (isRunning() && performance.now() < deadline) await sleep(25)
   signal(pid, isRunning, 'SIGKILL')
-  while (isRunning()) await sleep(25)
+  while (isRunning() && performance.now() < deadline + killMs) await sleep(25)
 }
 
 function signal(pid: number, isRunning: () => boolean, name: 'SIGTERM' | 'SIGKILL'): void {

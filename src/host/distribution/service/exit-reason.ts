@@ -36,7 +36,7 @@ export interface ExitReason {
   readonly cause: ExitCause
   /** The relevant log line, truncated to 300 characters. */
   readonly text: string
-  /** The log line of the first exit in a crash loop, if it differs. Later exits may only be its consequences. */
+  /** The error from the first exit in a crash loop, if it differs from the latest. It may show the root cause. */
   readonly first?: string
 }
 
@@ -76,13 +76,15 @@ export const CONNECTION_REFUSED = /(?<!127\.0\.0\.1:\d{1,5}: (?:connect: )?)conn
 export function findExitReason(causes: CausePatterns, output: string): ExitReason {
   const lines = output.split('\n').flatMap((line) => parseLine(line) ?? [])
   const errors = lines.filter(({ isError }) => isError)
-  // Search the whole output for a member removal, because minutes of retries may follow that line.
-  const isLast = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
-  for (const [pattern, cause] of causes.filter(isLast)) {
+  // First search the entire log for the message that this member was removed from the etcd cluster. The program may log
+  // retries for minutes after that message, so a search of only the last lines would miss it.
+  const isRemoval = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
+  for (const [pattern, cause] of causes.filter(isRemoval)) {
     const found = lines.findLast(({ text }) => pattern.test(text))
     if (found !== undefined) return { cause, text: shortened(found.text) }
   }
-  // Try error lines first, because info and warning lines may only repeat errors of other machines.
+  // Search error-level lines before the other recent lines. An info or warning line can match a pattern merely because
+  // it quotes another machine's error.
   for (const group of [errors, lines.slice(-LINES_READ)]) {
     for (const [pattern, cause] of causes) {
       const found = group.findLast(({ text }) => pattern.test(text))

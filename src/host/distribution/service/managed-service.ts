@@ -30,7 +30,7 @@ export interface InitSystem {
   unitPath(role: NodeRole): string
   environmentPath(role: NodeRole): string
   unitText(launch: Launch): string
-  /** Returns a drop-in that stops other drop-ins from overriding the command, or null if none is needed. */
+  /** Returns a drop-in that enforces muster's command line over other drop-ins, or null if none is needed. */
   dropIn(launch: Launch): { readonly path: string; readonly text: string } | null
   readonly unitMode: number
   reload(): Promise<void>
@@ -115,7 +115,8 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       for (const each of ROLES) {
         if (!(await isOurUnit(each))) continue
         const found = await manager.status(each)
-        // After a boot, an active unit does not count as running while it still waits for muster to create `may-run`.
+        // After a boot, the unit is active but waits for muster to create the `may-run` file before it starts k3s or
+        // k0s. A unit that is still waiting does not count as running.
         if (found.pid === null && !(found.isActive && existsSync(permitPath(run)))) continue
         role = each
         seen = found
@@ -141,7 +142,8 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       return true
     },
     async start(launch) {
-      // If a unit of the same name that muster did not write is running, starting muster's unit would have no effect.
+      // Fail if a k3s or k0s service that muster did not install is running. muster uses the same service name, so the
+      // init system would consider muster's service already started and keep the other process.
       for (const each of ROLES) {
         const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
         if (isForeign && (await manager.status(each)).pid !== null)

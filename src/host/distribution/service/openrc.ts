@@ -21,7 +21,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   let last: number | null = null
   /** The offset in the log file at which the output of the service's latest start begins. */
   let offset = log.size()
-  /** The end of the log, saved if muster polled the service after it exited and before OpenRC restarted it. */
+  /** The last log output, captured between the service's exit and its restart by OpenRC. Null if not captured. */
   let inPause: string | null = null
   return {
     program,
@@ -46,7 +46,8 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       offset = log.size()
       inPause = null
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
-      // A service that OpenRC started at boot continues by itself, now that muster has created the `may-run` file.
+      // Do not start the service again if OpenRC is already starting it. The service was only waiting for the `may-run`
+      // file, which muster has now created.
       if ((await statusOf(services[role])) === STARTING) return
       await tool(kind, 'rc-service', services[role], 'start')
     },

@@ -10,9 +10,9 @@ import type { Launch } from './service.ts'
 import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
 /**
- * The directory of muster's systemd drop-in. It is under /run, so that the drop-in does not outlive muster. The file
- * name sorts last in order to override the override.conf of Kairos' provider, which starts k3s with EdgeVPN's
- * arguments.
+ * The directory for the systemd drop-in that enforces muster's command line for k3s or k0s. It is under /run, so that a
+ * reboot removes the drop-in. The drop-in's name sorts last, so that it takes precedence over the override.conf in
+ * which Kairos' own provider sets different k3s arguments.
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
@@ -24,7 +24,8 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(directory, program.services[role], '.service.env')
   const unit = (role: NodeRole): string => `${program.services[role]}.service`
-  // The journal is read only from this time on, because older lines may refer to data that has been moved aside.
+  // The time from which the unit's journal is read, in Unix seconds. Older lines could report errors about a data
+  // directory that muster has since replaced.
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
@@ -87,7 +88,8 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   const run = runs.findLast((each) => end.test(each)) ?? journal
   const line = end.exec(run)?.[0] ?? ''
   const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
-  // systemd does not log an exit status of 0. The result `protocol` means an exit with 0 before readiness.
+  // systemd does not log an exit status of 0, so infer it from the result. The result `protocol` means that the process
+  // exited with 0 before it signalled readiness.
   const clean = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
   const how = code === undefined ? clean : code === 'exited' ? `code ${status}` : `signal SIG${name}`
   // Drop systemd's own lines, except for "Failed at step", which explains why the binary could not be executed.
@@ -103,11 +105,11 @@ const nowS = (): number => Math.floor(Date.now() / 1_000)
 const PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts']
 const TOOL_MS = 120_000
 
-async function systemctl(kind: KubernetesKind, verb: string, ...args: string[]): Promise<void> {
-  const result = await runProgram('systemctl', [verb, ...args], { timeoutMs: TOOL_MS })
+async function systemctl(kind: KubernetesKind, action: string, ...args: string[]): Promise<void> {
+  const result = await runProgram('systemctl', [action, ...args], { timeoutMs: TOOL_MS })
   const isMissing = /not loaded|does not exist|No such file/.test(result.stderr)
-  if (!result.ok && !((verb === 'stop' || verb === 'disable') && isMissing))
-    throw serviceFailed(kind, `systemctl ${verb} ${args.join(' ')}`, result.why)
+  if (!result.ok && !((action === 'stop' || action === 'disable') && isMissing))
+    throw serviceFailed(kind, `systemctl ${action} ${args.join(' ')}`, result.why)
 }
 
 export function parseShow(text: string): ServiceStatus {

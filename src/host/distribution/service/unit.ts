@@ -31,11 +31,14 @@ export const permitPath = (run: string): string => join(run, 'may-run')
 export const startPath = (run: string): string => join(run, 'start.env')
 export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.toUpperCase()}_START`
 
-/** A drop-in that overrides any other ExecStart. */
+/** Generates a systemd drop-in that replaces any other ExecStart of the unit with muster's command line. */
 export const systemdCommand = (settings: UnitSettings): string =>
   `${fileHeader(settings.program)}\n[Service]\nExecStart=\n${execStart(settings)}\n`
 
-/** Directories that systemd may execute from under SELinux. Binaries elsewhere, as in /var, are run through `env`. */
+/**
+ * Matches the directories from which SELinux lets systemd execute a binary directly. For a binary elsewhere, such as in
+ * /var, the unit executes /usr/bin/env, which then executes the binary.
+ */
 const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
 const execStart = ({ program, binary, args }: UnitSettings): string => {
   const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]

@@ -1,6 +1,7 @@
 /**
- * Indexes the blocks of this machine's images. Blocks are verified when read, so a damaged or missing image only costs
- * extra transfer. No file stays open, because an open file can block remounting the slot partition read-only.
+ * Indexes the blocks of this machine's OS images for delta transfers. Blocks are verified when read, so a damaged or
+ * missing image only means that more data is downloaded. No file stays open, because an open file can prevent
+ * remounting the slot partition read-only.
  */
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
@@ -12,7 +13,7 @@ const ENTRIES_MAX = 0.75 * BUCKETS
 /** The maximum number of blocks per file. A block's position is `fileNumber * FILE_BLOCKS + blockNumber`. */
 const FILE_BLOCKS = 2 ** 28
 
-/** A range of blocks that are consecutive both in the requested piece and in a local file. */
+/** A sequence of consecutive blocks of the new image that can be copied from a local file in a single read. */
 interface Run {
   readonly first: number
   readonly place: number
@@ -45,7 +46,7 @@ export class BlockIndex {
     return index
   }
 
-  /** Assembles a piece from local blocks. Returns null if the number of block IDs does not match `length`. */
+  /** Assembles a piece of the new image from local blocks. Returns null if the ID count does not match `length`. */
   async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
     const bytes = Buffer.alloc(length)
@@ -77,7 +78,7 @@ export class BlockIndex {
         await using file = await open(path, 'r')
         await read(file, (i + 1) * FILE_BLOCKS)
       } catch {
-        // Skip an unreadable file. Its blocks are requested from the sender instead.
+        // Skip a local image file that cannot be read. The blocks that it would have supplied are downloaded instead.
       }
     }
   }

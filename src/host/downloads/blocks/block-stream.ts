@@ -18,7 +18,7 @@ const LENGTH_BYTES = 4
 const message = async (bytes: Uint8Array): Promise<Uint8Array> =>
   encode.single(await promisify(zstdCompress)(bytes)).subarray()
 
-/** Encodes one piece for sending: first its block IDs, then the blocks that the receiver reports as missing. */
+/** Encodes one piece of an image: first its block IDs, then the blocks that the receiver reports as missing. */
 export async function* asBlocks(
   piece: Uint8Array,
   receiveMissing: () => Promise<Uint8Array>,

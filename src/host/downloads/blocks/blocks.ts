@@ -42,7 +42,9 @@ export async function idsOf(piece: Uint8Array): Promise<Buffer> {
   return Buffer.concat(ids)
 }
 
-/** Concatenates the blocks that the receiver marked as missing in the bitmap `lacks`. */
+/**
+ * Concatenates the blocks of an image piece that the downloading peer needs. The bitmap `lacks` has one bit per block.
+ */
 export const lackingIn = (piece: Uint8Array, lacks: Uint8Array): Buffer =>
   Buffer.concat(blocksOf(piece).filter((_, i) => ((lacks[i >> 3] ?? 0) >> (i & 7)) & 1))
 
@@ -65,7 +67,7 @@ export class PieceWithGaps {
     return this.#gaps.length === 0
   }
 
-  /** Copies received blocks into the next gaps. Returns false if their number or size does not fit. */
+  /** Fills the next gaps in the piece with received blocks. Returns false if their number or size is unexpected. */
   fill(lacking: Uint8Array): boolean {
     for (const block of blocksOf(lacking)) {
       const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
@@ -75,7 +77,7 @@ export class PieceWithGaps {
     return lacking.length > 0
   }
 
-  /** Yields the unconsumed bytes up to the first missing block, in chunks. */
+  /** Yields the assembled data that has not been read yet, stopping at the first block that is still missing. */
   *take(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
     while (this.#taken < end) {

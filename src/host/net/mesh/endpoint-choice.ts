@@ -10,17 +10,20 @@ import type { WireguardPeer } from './wg.ts'
 export interface EndpointSearch {
   readonly candidates: readonly string[]
   readonly tried: string | null
-  /** When the peer's current WireGuard endpoint was set, or -Infinity while the peer is reachable at it. */
+  /** When muster started trying the peer's current endpoint. It is -Infinity while that endpoint works. */
   readonly triedAt: number
-  /** The current endpoint, if the peer has stopped advertising it and no packet has arrived since. */
+  /**
+   * Set if WireGuard still uses an endpoint that the peer no longer advertises. Cleared when a packet from the peer
+   * arrives, which shows that the endpoint still works.
+   */
   readonly withdrawn: WithdrawnEndpoint | null
   /** The WireGuard endpoints that have been tried since the peer was last reachable. */
   readonly past: readonly string[]
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
-   * WireGuard's received-bytes counter at the time the TCP tunnel broke, or null once more data has arrived. While this
-   * is set, the last handshake does not prove a direct path, because it may have used the tunnel.
+   * WireGuard's received-bytes counter at the moment the TCP tunnel to the peer broke. Null once more data has arrived.
+   * While this is set, a recent handshake does not prove a direct path, because it may have passed through the tunnel.
    */
   readonly cutBytes: number | null
   /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
@@ -63,7 +66,8 @@ export function chooseEndpoint(
   const handshake = handshakeOf(before, seen, now, wallMs)
   const isFresh = handshake.stampS !== null && now - handshake.handshakeAt < HANDSHAKE_FRESH_MS
   const used = seen?.endpoint ?? null
-  // WireGuard may still point at the loopback socket of a closed tunnel, possibly from before a daemon restart.
+  // Detect that the peer's WireGuard endpoint is the loopback socket of a TCP tunnel that no longer exists, for example
+  // after a daemon restart.
   const isTunnelGone = used !== null && isTunnelEndpoint(used) && used !== tunnel
   const receivedBytes = seen?.receivedBytes ?? 0
   const cutBytes = isTunnelGone || before?.cutBytes === receivedBytes ? receivedBytes : null
@@ -72,8 +76,8 @@ export function chooseEndpoint(
     !isFresh || isTunnelGone ? 'none' : isRelayed ? 'relayed' : cutBytes === null ? 'direct' : 'none'
   const isHandshakePending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
   const heardAt = isHandshakePending ? (before?.heardAt ?? now) : null
-  // WireGuard handshakes collide when two machines learn of each other from the same plan and initiate simultaneously.
-  // Each drops the response to its own initiation, and WireGuard retries only after five seconds.
+  // If packets arrive from the peer but no WireGuard handshake completes, assume that both sides initiated a handshake
+  // at the same time. Each side then drops the other's response, and WireGuard retries only after five seconds.
   const hasCollided = heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS && !isTunnelGone
   const shouldRestart = repeats && hasCollided && before?.isRepeated !== true
   const withdrawn = withdrawnOf(before, candidates, used, receivedBytes)
@@ -101,7 +105,8 @@ export function chooseEndpoint(
       heardAt,
       isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
       at: now,
-      // A working path gets `triedAt: -Infinity`, so that the next endpoint is tried without delay if the path fails.
+      // Record which of the peer's endpoints is being tried, and since when. For a working endpoint the time is
+      // -Infinity, so that its trial period counts as over and a failure switches to the next endpoint at once.
       ...(endpoint !== null
         ? { tried: endpoint, triedAt: now }
         : path !== 'none'
@@ -129,7 +134,8 @@ function handshakeOf(before: EndpointSearch | null, seen: WireguardPeer | null, 
   const stampS = seen?.handshakeS ?? null
   if (stampS === null) return { stampS, handshakeAt: 0 }
   if (before !== null && before.stampS === stampS) return { stampS, handshakeAt: before.handshakeAt }
-  // A new handshake happened after the previous poll, which bounds its age even if the wall clock has jumped.
+  // WireGuard timestamps handshakes with the wall clock, which can jump. This handshake was not there at the previous
+  // poll, so cap its computed age at the time since that poll.
   const oldest = before === null ? Number.POSITIVE_INFINITY : now - before.at
   return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), oldest) }
 }
@@ -149,7 +155,8 @@ function withdrawnOf(
 ): WithdrawnEndpoint | null {
   if (used === null || candidates.includes(used)) return null
   if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
-  // Keep an unadvertised endpoint if packets still arrive: a peer behind a symmetric NAT cannot advertise one.
+  // The peer stopped advertising this endpoint earlier. If bytes have arrived since, the endpoint still works, so stop
+  // treating it as withdrawn. This happens behind a symmetric NAT, where a peer cannot know its public endpoint.
   const known = before?.withdrawn ?? null
   return known?.endpoint === used && known.bytes === bytes ? known : null
 }
@@ -163,7 +170,7 @@ function nextCandidate(
   const first = candidates[0]
   if (first === undefined) return null
   if (seen === null || seen.endpoint === null) return first
-  // On the first poll of an interface left by an earlier daemon run, keep the peer's endpoint and see if it works.
+  // After a daemon restart, WireGuard may still have an endpoint for the peer. Return null to try that endpoint first.
   if (before === null) return null
   if (isWithdrawn(before, candidates, before.tried)) return first
   const fresh = candidates.find((candidate) => !before.past.includes(candidate))

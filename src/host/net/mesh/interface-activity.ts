@@ -20,7 +20,7 @@ export class InterfaceActivity {
     return this.#isQuiet ? PRESENCE_QUIET_MS : PRESENCE_MS
   }
 
-  looked(packets: PacketCounters, isDoubted: boolean, now: number): void {
+  recordPoll(packets: PacketCounters, isDoubted: boolean, now: number): void {
     this.#polledAt = now
     this.#hasUnansweredData = isDoubted
     this.#atLastPoll = packets

@@ -1,3 +1,4 @@
+/** Compares the IP versions that two machines can use. */
 import ipaddr from 'ipaddr.js'
 import { hostOfEndpoint } from './usable-peers.ts'
 

@@ -8,6 +8,7 @@
  * If a VPN's table is consulted first, such as Tailscale's with `10.0.0.0/8` or an exit node, it would capture all mesh
  * traffic. A policy rule then sends the mesh range to the main table.
  */
+
 import { createSocket } from 'node:dgram'
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -16,13 +17,15 @@ import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
+import { problemOf } from './mesh-problems.ts'
 import { runNetworkTool } from './network-tools.ts'
 
 /** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
 const PRIORITY = 5_100
 const REPAIR_INTERVAL_MS = 60_000
 /**
- * Retries slow down only after this many failed route repairs, because one failure may be a race with another program.
+ * A missing kernel route is restored at once until this many consecutive attempts have failed, and after that only
+ * periodically. A single failure may just be a race with another program that edits routes.
  */
 const FAILED_REPAIRS_MAX = 3
 const ANY_PORT = 9
@@ -39,15 +42,17 @@ export class KernelRoutes {
   #nextAt = Number.NEGATIVE_INFINITY
   /** The number of consecutive repairs after which a route was still missing. */
   #failedRepairs = 0
-  /** Whether the kernel has policy routing (null until known). Without it, all routes would land in table main. */
+  /** Whether the kernel supports multiple routing tables (policy routing), or null until that has been checked. */
   #hasTables: boolean | null = null
 
   constructor(ports: KernelRoutesOptions) {
     this.#ports = ports
   }
 
-  /** Checks the routes and repairs them if needed. Failed repairs are tolerated, as most routes are optional. */
-  async look(order: MeshOrder, isNew: boolean): Promise<void> {
+  /**
+   * Restores the kernel routes to the mesh and Service ranges if they are missing. A failed repair is retried later.
+   */
+  async reconcile(order: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextAt
     if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(order)))) return
@@ -65,15 +70,14 @@ export class KernelRoutes {
 
   async #repair({ cidr, address }: MeshOrder): Promise<void> {
     const { interfaceName, services, podsBypassMesh, log } = this.#ports
-    // The kernel adds the mesh range's route with the address, but another program may have removed the route.
+    // Add the routes to the mesh and Service ranges, then ask which interface mesh traffic would use. The kernel
+    // creates the mesh route when the interface gets its address, but another program may have deleted that route.
     const text = [
       `route add ${networkOf(cidr)} dev ${interfaceName} scope link src ${address} protocol kernel\n`,
       serviceRoutes(interfaceName, services()),
       `route get ${neighbourOf(address)}\n`,
     ].join('')
-    // `ip route get` fails if a `prohibit` route covers the mesh range. Some VPNs install one while disconnected.
-    const route = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
-    const device = route === null ? 'prohibit' : deviceIn(route.stdout)
+    const device = await routedDevice(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
     if (device === null || device === interfaceName) return
     const own = podsBypassMesh() ? ['iif', 'lo'] : []
     const rule = ['rule', 'add', ...own, ...policyRuleFor(cidr)]
@@ -81,8 +85,8 @@ export class KernelRoutes {
     // Older versions of `ip rule` do not support the `protocol` argument.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
     const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
-    // Log only if the policy rule is new. If it already existed, it cannot fix the conflict, which is then in the main
-    // routing table and is reported by `muster status`.
+    // Another interface was capturing mesh traffic. Warn only when the policy rule that overrides its route is new, to
+    // avoid a warning on every check. If the rule does not help, `muster status` reports the conflict.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
@@ -127,11 +131,13 @@ const routeGetSchema = z.array(z.object({ type: z.string().optional(), dev: z.st
  * Returns the interface name in the output of `ip route get`. Returns null if the destination is local, which happens
  * when kube-proxy assigns a peer's address to a local interface.
  */
-function deviceIn(text: string): string | null {
+export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'>>): Promise<string | null> {
   try {
-    const [route] = routeGetSchema.parse(JSON.parse(text.trim().split('\n').at(-1) ?? ''))
+    const [route] = routeGetSchema.parse(JSON.parse((await lookup).stdout.trim().split('\n').at(-1) ?? ''))
     return route?.type === 'local' ? null : (route?.dev ?? null)
-  } catch {
-    return null
+  } catch (error) {
+    // `ip route get` fails with "Permission denied" if a `prohibit` route covers the mesh range. Some VPNs install such
+    // a route while disconnected. Other failures, such as a timeout, say nothing about the routes.
+    return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }

@@ -67,11 +67,12 @@ export function deniedByPolicy(
   error: string,
   { module, logCommand }: PolicyDenial,
 ): MeshError {
-  // If AppArmor denies `wg show`, the likely cause is wireguard-go's control socket, which the profile does not allow.
+  // A denied `wg show INTERFACE` gets its own hint. The likely cause is that the interface uses wireguard-go, whose
+  // control socket AppArmor does not let `wg` open.
   const name = /^wg show (\S+)/.exec(command)?.[1]
   const fix =
     module === 'AppArmor' && name !== undefined
-      ? `if it names the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
+      ? `if the denied path is the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
       : `allow that access in the local ${module} policy`
   return failure(
     'mesh.not-permitted',
@@ -112,7 +113,7 @@ export const toolFailed = (what: string, output: string): MeshError =>
   failure(
     'mesh.failed',
     `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
-    'muster keeps trying; if the problem stays, look at `ip link` and `wg show`, and report it',
+    'muster keeps trying; if the problem persists, report it with the output of `ip link` and `wg show`',
   )
 
 export function problemOf(error: unknown): HostProblem {

@@ -16,8 +16,8 @@ export const HANDSHAKE_FRESH_MS = 210_000
  */
 export const CANDIDATE_MS = 4_500
 /**
- * How long each endpoint is tried if nothing was ever received from the peer. The time is short, because a peer at
- * another site lists its unreachable private addresses first. It is still far longer than a handshake takes.
+ * How long each endpoint is tried if nothing was ever received from the peer. The time is short, so that muster quickly
+ * gets past the unreachable LAN addresses of a peer at another site.
  */
 export const CANDIDATE_UNHEARD_MS = 1_000
 
@@ -55,9 +55,11 @@ export const MTU_MIN = 1_280
 
 /** The size of a TCP tunnel's send queue (0.1 s at 20 Mbit/s). On overflow the oldest datagrams are dropped. */
 export const QUEUE_BYTES_MAX = 256 * 1024
-/** The maximum size of one write to a tunnel. It fits in the 64 KiB frames of Noise and yamux. */
+/**
+ * The maximum size of one write to a TCP tunnel, chosen to fit in one 64 KiB frame of libp2p's Noise and yamux layers.
+ */
 export const PIECE_BYTES = 60 * 1024
-/** How long a TCP tunnel collects datagrams for one write, because a write's overhead can equal ten datagrams' cost. */
+/** How long a TCP tunnel batches datagrams before writing them, because each write has a high fixed CPU cost. */
 export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually caps it at net.core.rmem_max. */
 export const RECEIVED_BYTES = 1024 * 1024
@@ -80,8 +82,8 @@ export const UDP_PING_MS = 500
 /** After this many missed pings through the UDP relay, datagrams fall back to the TCP stream. */
 export const UDP_MISSED_MAX = 4
 /**
- * UDP to a relay counts as blocked after this many unanswered initial pings. The number is high, because the peer can
- * answer only after it has registered with the relay too.
+ * How many pings are sent to a peer through a UDP relay before UDP counts as blocked. The number is high, because pings
+ * are lost until the peer has registered with the same relay.
  */
 export const UDP_TRIES = 12
 export const UDP_RELAY_MS = 3_000
@@ -97,8 +99,11 @@ export const PUNCH_PROBE_MS = 10
 export const PUNCH_LISTENS = 4
 export const PUNCH_LISTEN_MS = 40
 /** The timeout for one side's step in hole punching. It allows for a round trip and several `wg` calls under load. */
-export const PUNCH_TURN_MS = 2_000
-/** How long to wait after successful hole punching for datagrams still in the tunnel to drain. */
+export const PUNCH_STEP_MS = 2_000
+/**
+ * After hole punching has opened a direct path, datagrams that still arrive through the TCP tunnel are discarded for
+ * this long. They would make WireGuard switch the peer's endpoint back to the tunnel.
+ */
 export const PUNCH_SETTLE_MS = 500
 /** The minimum interval between hole punching attempts with one peer, because each attempt runs `wg` about 14 times. */
 export const PUNCH_INTERVAL_MIN_MS = 1_000
@@ -110,8 +115,8 @@ export const PUNCH_MIN_MS = 1_000
 export const PUNCH_MAX_MS = 600_000
 
 /**
- * How often WireGuard is polled while sent data gets no reply. Detecting a failed path requires outgoing traffic, so it
- * must happen before TCP's retransmissions become rare.
+ * How often WireGuard's byte counters are polled while sent data gets no reply. A dead path shows as a growing sent
+ * counter with a constant received counter. Polls must be frequent to see that, because TCP senders soon back off.
  */
 export const POLL_BUSY_MS = 1_000
 /**

@@ -135,8 +135,8 @@ class MeshReconciler implements Mesh {
   #polledAt = 0
   #isPollRequested = false
   /**
-   * When to retry configuring the mesh after a failure. ControllerLoop's backoff is not used, because it would also
-   * pause the monitoring of the interface.
+   * When to retry configuring the mesh interface after a failure. Only the configuration waits for this time: the
+   * reconcile loop keeps running, so that the interface is still monitored.
    */
   #retryAt = 0
   #failures = 0
@@ -197,8 +197,8 @@ class MeshReconciler implements Mesh {
     return new Map(
       settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
-        // Skip a peer before its first handshake and during hole punching, because its endpoint is then only an address
-        // that muster is trying, not the source of received packets.
+        // Skip a peer before its first handshake and during hole punching. At those times, WireGuard shows an endpoint
+        // that muster is still trying, which may not be the peer's real address.
         return peer?.endpoint == null || peer.handshakeS === null || isPunching
           ? []
           : [[id, peer.endpoint] as const]
@@ -280,15 +280,15 @@ class MeshReconciler implements Mesh {
         this.#isPollRequested = false
         if (!none) await this.#queue.run(() => this.#poll())
       }
-      if (this.#applied === order && !none) await this.#kernelRoutes.look(order, false)
+      if (this.#applied === order && !none) await this.#kernelRoutes.reconcile(order, false)
     } catch (error) {
       this.#fail(problemOf(error))
     }
   }
 
   /**
-   * Whether the packet counters suggest that the path to a peer has failed. Always false until libp2p has started,
-   * because there is no tunnel to fall back to before then.
+   * Whether the mesh interface's packet counters suggest that a peer has stopped answering. Always false until libp2p
+   * has started, because the remedy for a dead path is a tunnel over libp2p.
    */
   #mayHaveDeadPath(now: number): boolean {
     return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
@@ -308,16 +308,15 @@ class MeshReconciler implements Mesh {
     return this.#isPollRequested ? this.#earliestPollAt : this.#pollAt
   }
 
-  /**
-   * The earliest time at which an event may trigger a WireGuard poll. It stops peers from causing constant `wg` calls.
-   */
+  /** The earliest time for the next `wg show`. Peers can trigger these polls, so their rate must be limited. */
   get #earliestPollAt(): number {
     return this.#polledAt + POLL_FAST_MS
   }
 
   /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
   async #tearDown(order: MeshOrder): Promise<void> {
-    // Every membership change calls this again, but the interface needs to be removed only once.
+    // Do nothing if the mesh interface has already been removed. While the mesh is disabled, this method runs on every
+    // membership change.
     if (this.#applied?.mode === 'none') return
     this.#paths.allowTunnels(false)
     this.#paths.admit([], order)
@@ -333,8 +332,9 @@ class MeshReconciler implements Mesh {
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const lines = linkCommands(this.#name, link, order, endpoints, seen)
     if (lines !== '') this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
-    await this.#kernelRoutes.look(order, true)
-    // Enable tunnels only after WireGuard has bound its port, so that no other program receives their datagrams.
+    await this.#kernelRoutes.reconcile(order, true)
+    // TCP tunnels deliver the peers' datagrams to WireGuard's local UDP port. Allow tunnels only now that WireGuard has
+    // bound that port, because another program could have been listening there before.
     this.#paths.allowTunnels(true)
   }
 
@@ -380,7 +380,7 @@ class MeshReconciler implements Mesh {
     await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
 
     for (const { path, step } of steps) path.take(step, now)
-    this.#activity.looked(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
+    this.#activity.recordPoll(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
     this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#earliestPollAt)
     if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
   }

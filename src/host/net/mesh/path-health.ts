@@ -10,7 +10,10 @@ import type { WireguardPeer } from './wg.ts'
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
 const UNANSWERED_MS = 2 * POLL_BUSY_MS
-/** The timeout for unanswered data doubles each time a working path is wrongly suspected, up to this many times. */
+/**
+ * A direct path counts as unresponsive when sent data gets no reply within a timeout. Each false alarm doubles that
+ * timeout, up to this many times.
+ */
 const DOUBLINGS_MAX = 3
 /** A direct path's failure count is reset after this many consecutive polls with received data. */
 const HEALTHY_POLLS = 2
@@ -22,7 +25,7 @@ export interface PathHealth {
   readonly receivedBytes: number
   readonly sentBytes: number
   /** How long data sent to the peer has gone unanswered, in milliseconds. */
-  readonly silentMs: number
+  readonly unansweredMs: number
   readonly answered: number
   readonly failures: number
   readonly punchAt: number
@@ -38,12 +41,13 @@ export function nextPathHealth(
   const { receivedBytes = 0, sentBytes = 0 } = seen ?? {}
   if (before === null || before.path !== path) {
     const punchAt = now + PUNCH_MIN_MS
-    const none = { silentMs: 0, answered: 0, failures: 0 }
+    const none = { unansweredMs: 0, answered: 0, failures: 0 }
     return { path, since: now, at: now, receivedBytes, sentBytes, ...none, punchAt }
   }
   const isAnswered = receivedBytes !== before.receivedBytes
   const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
-  // Count at most one short poll interval as waiting time, because the data may have been sent just before this poll.
+  // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
+  // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
   // Reset the hole punching backoff after an address change, or once the direct path works again.
@@ -54,29 +58,29 @@ export function nextPathHealth(
     at: now,
     receivedBytes,
     sentBytes,
-    silentMs: isAnswered ? 0 : before.silentMs + waitedMs,
+    unansweredMs: isAnswered ? 0 : before.unansweredMs + waitedMs,
     answered,
     failures: isFresh ? 0 : before.failures,
     punchAt: hasMoved ? now : before.punchAt,
   }
 }
 
-export const isSilent = ({ path, silentMs, failures }: PathHealth): boolean =>
-  path === 'direct' && silentMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
+export const isUnresponsive = ({ path, unansweredMs, failures }: PathHealth): boolean =>
+  path === 'direct' && unansweredMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
 
 /** Whether a relayed path has just exceeded the timeout for unanswered data, so its connection may be dead. */
-export const becameUnresponsive = (before: PathHealth | null, { path, silentMs }: PathHealth): boolean =>
-  path === 'relayed' && silentMs >= UNANSWERED_MS && (before?.silentMs ?? 0) < UNANSWERED_MS
+export const becameUnresponsive = (before: PathHealth | null, { path, unansweredMs }: PathHealth): boolean =>
+  path === 'relayed' && unansweredMs >= UNANSWERED_MS && (before?.unansweredMs ?? 0) < UNANSWERED_MS
 
-export const isDoubtful = ({ path, silentMs }: PathHealth): boolean =>
-  silentMs > 0 && (path === 'direct' || (path === 'relayed' && silentMs < UNANSWERED_MS))
+export const isDoubtful = ({ path, unansweredMs }: PathHealth): boolean =>
+  unansweredMs > 0 && (path === 'direct' || (path === 'relayed' && unansweredMs < UNANSWERED_MS))
 
 export const isPunchingDue = (health: PathHealth, now: number): boolean =>
-  health.path === 'relayed' ? now >= health.punchAt : isSilent(health)
+  health.path === 'relayed' ? now >= health.punchAt : isUnresponsive(health)
 
 export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
   ...health,
-  silentMs: 0,
+  unansweredMs: 0,
   failures: health.failures + 1,
   punchAt: now + Math.min(PUNCH_MIN_MS * 2 ** (health.failures + 1), PUNCH_MAX_MS),
 })

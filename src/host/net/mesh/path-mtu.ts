@@ -15,7 +15,9 @@ export const DISCARD_PORT = 9
 const FULL_BYTES = MTU_DEFAULT - 28
 const LOW_MTU = ['mtu', String(MTU_MIN)]
 
-/** The number of MTU probe attempts, of three seconds each. Retries give a path time to switch to another uplink. */
+/**
+ * How often an unanswered MTU probe is attempted (3 s each). Retries bridge a brief outage, such as an uplink failover.
+ */
 const TRIES = 3
 /** The retry delay if no MTU probe is answered, for example because a firewall still blocks mesh traffic. */
 const UNREACHABLE_RETRY_MS = 5 * 60_000
@@ -39,7 +41,7 @@ export interface PathMtuOptions {
 export class PathMtu {
   readonly #address: string
   readonly #ports: PathMtuOptions
-  /** Identifies the next hop and uplinks for which the MTU was last probed. Null triggers a new probe. */
+  /** The network path (next hop and local uplinks) whose MTU was last probed, or null if a new probe is needed. */
   #tried: string | null = null
   /** The peer's pod ranges whose routes have a reduced MTU, or null if the peer's MTU is not reduced. */
   #lowMtuRanges: string | null = null
@@ -52,10 +54,14 @@ export class PathMtu {
     this.#ports = ports
   }
 
-  /** Probes the MTU if the route has changed or a probe is due. TCP tunnels carry any size and are not probed. */
+  /**
+   * Records the current route to the peer, and probes its MTU if the route has changed or a periodic probe is due.
+   * Routes through a TCP tunnel are not probed, because a tunnel carries packets of any size.
+   */
   saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
-    // Probe again when the uplinks change, because a backup uplink such as LTE may have a smaller MTU.
+    // Identify the path by its next hop and this machine's uplinks. A change of either triggers a new MTU probe,
+    // because a backup uplink such as LTE may have a smaller MTU.
     const next = by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
     if (next === null) return
     const pathKey = `${next},${this.#ports.uplinks()}`
@@ -91,7 +97,8 @@ export class PathMtu {
     this.#passed = null
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (hasRoute(readKernelRoutes(), name, address)) {
-      // Keep a reduced-MTU route that an earlier run of the daemon added.
+      // A route with a reduced MTU to this peer already exists. If this is the first probe, an earlier daemon run added
+      // the route, so keep it and skip the probe.
       if (isFirst) {
         this.#lowMtuRanges = ''
         return
@@ -108,7 +115,8 @@ export class PathMtu {
         else this.#passed = { at: performance.now(), sentBytes: this.#sentBytes }
         return
       }
-      // Reduce the MTU only if small packets still pass, because the whole path may have failed meanwhile.
+      // The full-size probe was lost. Send a small probe to tell an MTU limit from an outage, and reduce the MTU only
+      // if the small probe is answered.
       if (await isReachable()) return await this.#reduceMtu(pathKey)
     }
     this.#retry(pathKey, UNREACHABLE_RETRY_MS)

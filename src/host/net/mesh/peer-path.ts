@@ -30,7 +30,7 @@ import {
   becameUnresponsive,
   isDoubtful,
   isPunchingDue,
-  isSilent,
+  isUnresponsive,
   nextPathHealth,
   type PathHealth,
 } from './path-health.ts'
@@ -99,8 +99,8 @@ export class PeerPath {
   #punching: HolePunching | null = null
   #whyRelayed: RelayFacts['obstacle'] = null
   /**
-   * The cache key for round-trip times. It is replaced when the path changes, as from relayed to direct, to discard old
-   * samples.
+   * The object under which this peer's round-trip times are cached. When the path changes, for example from relayed to
+   * direct, a new object is created so that the old path's samples no longer apply.
    */
   #rttKey: { readonly address: string }
   #session: string | null
@@ -177,7 +177,8 @@ export class PeerPath {
 
   recordRoute(route: DatagramRoute): void {
     const last = this.#changes.at(-1)
-    // Ignore endpoint changes while the peer is unreachable, because WireGuard keeps cycling through candidates.
+    // While the peer is unreachable, its candidate endpoints are tried in turn. Do not record each attempt as a route
+    // change, because the attempts would flood the history.
     const isSameEndpoint = route.by === 'none' || last?.endpoint === route.endpoint
     const isSameRoute = last?.by === route.by && last.via === route.via && last.why === route.why
     if (isSameEndpoint && isSameRoute && last.obstacle === route.obstacle) return
@@ -190,7 +191,8 @@ export class PeerPath {
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
-    // If WireGuard is direct but libp2p is relayed, libp2p's round-trip time does not apply, so measure over the mesh.
+    // For a direct WireGuard path, reuse the round-trip time of the libp2p connection if that connection is direct too.
+    // A relayed libp2p connection takes a different route, so in that case measure through WireGuard.
     if (kind === 'direct')
       return {
         id,
@@ -198,7 +200,8 @@ export class PeerPath {
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
     const udp = this.#tcpTunnel?.isByUdp ?? false
-    // If WireGuard cannot even reach the relay machine directly, assume that a firewall on our side blocks its port.
+    // To explain why the peer is relayed, check our WireGuard path to the relaying machine. If that path is not direct
+    // either, assume that a firewall on our side blocks WireGuard's UDP port.
     const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
     const isOpen = udp && (between === null || between === 'direct')
     const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed
@@ -206,10 +209,10 @@ export class PeerPath {
   }
 
   /**
-   * Triggers a WireGuard handshake if a changed `session` shows that the peer has rebooted and lost its session keys.
-   * The peer's own handshakes are rejected if its clock is behind (no RTC battery), which would break the path for up
-   * to 3½ minutes. The trigger is a data packet, because WireGuard starts a handshake 15 s after unanswered data, but
-   * not after unanswered keepalives.
+   * Triggers a WireGuard handshake when `session` changes, which means that the peer has rebooted and lost its keys.
+   * The peer cannot always reconnect by itself: if its clock is behind (no RTC battery), WireGuard rejects its
+   * handshakes as replays, and the path stays down for up to 3½ minutes. This method sends a data packet, because
+   * WireGuard starts a handshake 15 s after unanswered data, but not after unanswered keepalives.
    */
   noteSession(session: string | null, isUp: boolean): void {
     const before = this.#session ?? session
@@ -243,13 +246,14 @@ export class PeerPath {
     const { tunnelNetwork } = this.#shared
     const tcp = this.#tcpTunnel
     const isMissing = health.path === 'none' && now - health.since >= TUNNEL_AFTER_MS
-    const isUnanswered = isSilent(health)
+    const isUnanswered = isUnresponsive(health)
     if (tcp?.isOpen !== true && (usesTunnel || isMissing || isUnanswered)) {
       if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).want(now)
     } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
       if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcp).begin()
-      // Only the peer may start hole punching. Ask it to, because it does not notice when its public address changes.
+      // Only the machine with the smaller ID, here the peer, may start hole punching. Ask the peer to start, because it
+      // may not have noticed that the direct path broke, for example when its router got a new public IP.
       else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
     } else if (health.path === 'direct' && tcp?.isIdle(now) === true) this.endTunnel()
   }
@@ -282,8 +286,8 @@ export class PeerPath {
         else if (tunnel.isLeading) this.#ensurePunching(tcp).begin()
       },
       onChange: () => {
-        // Keep the HolePunching object, which holds the rate limit, so a flapping tunnel cannot cause constant
-        // attempts.
+        // Hole punching is coordinated over the TCP tunnel, so stop it when the tunnel closes. Keep the `#punching`
+        // object, because it holds the rate limit on attempts, which a flapping tunnel would otherwise reset.
         if (this.#tcpTunnel?.isOpen !== true) this.#punching?.stop()
         onNews()
       },
@@ -291,7 +295,8 @@ export class PeerPath {
         const event = isOpen ? 'mesh.lane.open' : 'mesh.lane.lost'
         count(event)
         log('info', event, { id })
-        // The relay may be down, so check whether the relayed libp2p connection is still alive.
+        // If UDP through the relay has stopped working, the relay may be down. The libp2p connection to the peer uses
+        // the same relay, so probe that connection.
         if (!isOpen) this.#shared.network?.suspect(id)
         onNews()
       },
@@ -340,8 +345,9 @@ export class PeerPath {
 }
 
 /**
- * Names the likely cause of failed hole punching. If UDP to the relay works, the machines' routers are the cause. If
- * not, UDP is blocked: possibly at the relay if that is a rendezvous server, and otherwise at one of the machines.
+ * Returns the likely reason why two machines have no direct path. If UDP through their relay works (`isOpen`), UDP is
+ * not blocked, so their NAT routers are the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or
+ * at one of the machines.
  */
 const blockedBy = (via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] =>
   isOpen ? 'routers' : via === RENDEZVOUS ? 'rendezvous' : 'blocked'

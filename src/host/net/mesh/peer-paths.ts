@@ -26,7 +26,10 @@ export class PeerPaths implements SharedPathState {
   readonly #ports: PeerPathOptions
   #all: ReadonlyMap<NodeId, PeerPath> = new Map()
   readonly #dials = new RateLimit(DIALS_PER_SECOND, DIALS_AT_ONCE, performance.now())
-  /** True once WireGuard has bound its port. Before that, another program could receive the tunnels' data. */
+  /**
+   * Whether TCP tunnels may be opened. Tunnels deliver datagrams to WireGuard's local UDP port, so this is false until
+   * WireGuard has bound that port. Otherwise another program could receive the datagrams.
+   */
   #mayTunnel = false
   network: TunnelNetwork | null = null
   natOf: NatTypeOf = () => null
@@ -113,7 +116,10 @@ export class PeerPaths implements SharedPathState {
     if (!mayTunnel) for (const path of this.all) path.endTunnel()
   }
 
-  /** Queues a peer that needs a connection for its tunnel, and dials queued peers in order within the rate limit. */
+  /**
+   * Called when a TCP tunnel to a peer could not be opened, usually for lack of a libp2p connection. Queues the peer,
+   * and dials as many queued peers as the rate limit allows, longest waiting first.
+   */
   onUnconnected(path: PeerPath): void {
     const now = performance.now()
     path.unconnectedSince ??= now

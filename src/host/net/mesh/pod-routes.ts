@@ -40,7 +40,8 @@ export function podRoutesIn(table: string, name: string, cidr: string): PodRoute
     if (length === null || range === null || via === null || !via.match(mesh)) continue
     if (length >= mesh[1] ? range.match(mesh) : mesh[0].match([range, length])) continue
     const text = `${range.toString()}/${length}`
-    // Use only the first route to a range, as the kernel does, because WireGuard assigns a range to only one peer.
+    // WireGuard allows a pod range in the allowed IPs of only one peer. If several routes lead to the same range, take
+    // the first, which is the route that the kernel uses.
     if (seen.has(text)) continue
     seen.add(text)
     behind.set(via.toString(), [...(behind.get(via.toString()) ?? []), text].sort())

@@ -18,8 +18,9 @@ export class Roaming {
   }
 
   /**
-   * Whether to send all peers a keepalive now. Call this every second.
-   * @param connected the connected peers. A lost connection may mean that a router has lost its NAT table
+   * Whether to send all peers a WireGuard keepalive now, so that they learn our current endpoint. Call every second.
+   * @param connected the connected peers. Losing one also triggers keepalives, because our router may have restarted
+   * and lost its NAT mappings
    */
   isDue(addresses: string, connected: readonly string[], now: number): boolean {
     const hasMoved = this.#addresses !== null && this.#addresses !== addresses

@@ -89,7 +89,7 @@ export async function removeInterface(name: string): Promise<void> {
   if (pid !== null) await endUserspace(name, pid)
 }
 
-/** Removes the mesh interface. A missing `ip` program is not an error, because muster cannot have created one then. */
+/** Removes the mesh interface. If `ip` is not installed, muster never created the interface, so this does nothing. */
 export async function removeInterfaceIfThere(name: string): Promise<void> {
   await removeInterface(name).catch((error: unknown) => {
     if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error
@@ -112,8 +112,8 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
   await probeTun()
   const socket = socketOf(name)
   if (await isListening(socket)) {
-    // Another wireguard-go still owns the control socket. It has lost its interface or runs in another network
-    // namespace.
+    // An earlier wireguard-go process still listens on this interface's control socket. Stop that process if it runs in
+    // our network namespace. Otherwise it is not ours, so report the conflict.
     const pid = await findUserspace(name)
     if (pid === null) throw socketTaken(socket)
     await endUserspace(name, pid)
@@ -187,7 +187,7 @@ async function findUserspace(name: string): Promise<number | null> {
 async function isUserspace(pid: number, name: string): Promise<boolean> {
   const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
   const words = line.split('\0').filter((word) => word !== '')
-  // Search all arguments for the program name, because the command may start with muster's bundled dynamic loader.
+  // `wireguard-go` is not always argv[0]: the bundled copy is started as an argument of the dynamic loader.
   return words.at(-1) === name && words.some((word) => basename(word) === 'wireguard-go')
 }
 

@@ -16,15 +16,13 @@ const CHECK_MS = 10_000
 const FULL_CHECK_MS = 60_000
 /** The grace period before an unreachable address is reported, because that machine may still be booting. */
 const UNREACHABLE_GRACE_MS = 30_000
-/**
- * The grace period before a token mismatch is reported, because a peer that restarts mid-handshake fails the same way.
- */
+/** The delay before reporting a token mismatch, because a peer that restarts mid-handshake causes the same error. */
 const REFUSED_GRACE_MS = 10_000
 const NAMED_MAX = 8
 
 export interface NetworkProblems {
   all(): HostProblem[]
-  look(): void
+  refresh(): void
   stop(): void
 }
 
@@ -37,7 +35,10 @@ export interface ExpectedMachines {
 
 interface NetworkProblemsOptions {
   readonly addresses: () => Multiaddr[]
-  /** Returns a label for each network interface, to detect an address moving from a physical interface to a bridge. */
+  /**
+   * Returns strings that identify the current network interfaces. Comparing them reveals changes that leave the IP
+   * addresses the same, such as an address moving from a physical interface to a bridge.
+   */
   readonly labels: () => readonly string[]
   readonly multicast: MdnsDiscovery | null
   readonly redial: Pick<Redial, 'failing'>
@@ -60,7 +61,8 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
     const interfaces = JSON.stringify([hostname(), networkInterfaces(), multicast?.error()?.message])
-    // Stop early if the interfaces are unchanged, because computing the addresses costs ten times as much.
+    // Recompute this machine's advertised addresses only if its network interfaces changed or a full check is due.
+    // Recomputing costs ten times as much CPU time as comparing the interfaces.
     if (!isForced && interfaces === seen && now - seenAt < FULL_CHECK_MS) return
     seen = interfaces
     seenAt = now
@@ -69,7 +71,8 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
     const text = [...names, ...own.map(String).sort()].join()
     if (text !== reported) onAddresses(own)
     reported = text
-    // Ignore virtual interfaces: Docker's bridge address appears and disappears with its containers.
+    // Ignore virtual interfaces when deciding whether this machine has moved to another network. Docker's bridge
+    // address, for example, appears and disappears as containers start and stop.
     const inner = addressesOn(isVirtualInterface)
     const outer = own.filter((address) => !inner.has(ipOf(address) ?? ''))
     const before = networkKey
@@ -96,12 +99,13 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
 
   return {
-    // Report interface problems only after a grace period, because DHCP may take several seconds.
+    // Report a missing or unusable network interface only after a grace period, because the interface may still be
+    // waiting for its DHCP address.
     all: () => [
       ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
       ...peerProblems(redial.failing(), cluster),
     ],
-    look: () => checkSafely(true),
+    refresh: () => checkSafely(true),
     stop: () => {
       stopped = true
       stopPolling()
@@ -140,7 +144,7 @@ export function peerProblems(
       severity: isWhole ? 'info' : 'warning',
       message: `cannot reach ${listed(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
       hint: isWhole
-        ? 'if the address is this site’s own public address, it may work only from outside; if it is another machine, check that muster runs there'
+        ? 'this is harmless for this site’s own public address, which may work only from outside. If the address belongs to another machine, check that muster runs there'
         : 'check that muster runs there, that the port is open, and that the address under muster.discovery.peers is correct',
     })
   }

@@ -87,7 +87,7 @@ export interface Network {
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
   /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */
   suspect(peer: NodeId | null): void
-  /** Dials addresses from an untrusted source. Returns whether a machine of this network answered. */
+  /** Dials addresses from an untrusted source. Returns whether a machine with our network token answered. */
   dialUnverified(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
   setRevoked(peers: readonly NodeId[]): void
   /** Switches to the keys of a rotated token, and disconnects non-members that use an old key. */
@@ -155,7 +155,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     connections,
     ports: options,
     wanted: dialling.want,
-    ping: (connection) => void roundTrips.look(connection),
+    ping: (connection) => void roundTrips.pingNow(connection),
     shun: (peer, reason) => {
       dialling.postpone(peer, BLOCKED_MS)
       revocation.block(peer, reason)
@@ -207,7 +207,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     onMoved: () => messages.suspect(null),
   })
   parts.defer(problems.stop)
-  swarm.addEventListener('self:peer:update', problems.look)
+  swarm.addEventListener('self:peer:update', problems.refresh)
   const records = dht && startDhtClient(dht, store, options)
   parts.defer(() => records?.stop())
   await multicast?.begin({
@@ -216,7 +216,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     isConnected: (peer) => connections.direct(peer) !== null,
     members,
   })
-  problems.look()
+  problems.refresh()
 
   return {
     id: nodeId(self),
@@ -237,7 +237,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     send: messages.send,
     suspect: (peer) => {
       messages.suspect(peer)
-      if (peer === null) problems.look()
+      if (peer === null) problems.refresh()
     },
     publish: (key, value) => records?.publish(key, value),
     lookup: async (key, signal) => (await records?.lookup(key, signal)) ?? [],

@@ -64,7 +64,7 @@ interface Services extends Record<string, unknown> {
   readonly upgrader: Upgrader
   readonly connectionManager: ConnectionCounter
   readonly ownAddresses: AddressManager
-  // These services are optional because libp2p omits a service whose factory returns null.
+  // The DHT and mDNS services may be absent, because libp2p omits a service whose factory returns null.
   readonly dht?: KadDHT | null
   readonly multicast?: MdnsDiscovery | null
 }

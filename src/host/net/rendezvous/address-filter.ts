@@ -18,15 +18,15 @@ export interface ObservedIps {
   /** The IP address that most rendezvous servers observe for this machine. */
   readonly seen: string | null
   /**
-   * This machine's IP addresses as rendezvous servers see them, one per IP version. Both are kept, because a router may
-   * forward only IPv4 while the DHT is reached over IPv6.
+   * This machine's public IPv4 and IPv6 address (at most one of each), as rendezvous servers see them. Both are
+   * advertised, because the router may accept incoming connections over only one IP version.
    */
   readonly routers: readonly string[]
 }
 
 /**
- * Combines the IP addresses at which rendezvous servers see this machine. If any address is public, the private ones
- * are ignored, because a single public server makes everything in the DHT public.
+ * Determines this machine's external IP addresses from those that the rendezvous servers report. If any server sees a
+ * public IP, reported private IPs are ignored: the DHT then extends to the internet, and must not learn them.
  */
 export function observedIps(ips: readonly string[]): ObservedIps {
   const outer = ips.filter(isPublic)
@@ -52,7 +52,8 @@ export function advertisedAddresses(own: readonly Multiaddr[], { seen, routers }
     all.filter((address) => isDirect(address) && mayPass(ipOf(address), seen))
   const last = useful(outside)
   const first = useful(own).filter((address) => !last.some((other) => other.equals(address)))
-  // Reserve room for the externally observed IPs, so that accumulated temporary IPv6 addresses cannot displace them.
+  // If there are too many addresses to advertise, drop local ones (`first`) and keep those seen from outside (`last`).
+  // Otherwise a machine with many temporary IPv6 addresses would not advertise its public IP.
   return [...first.slice(0, PER_MACHINE_MAX - last.length), ...last]
 }
 
@@ -75,8 +76,8 @@ const isDirect = (address: Multiaddr): boolean => {
 }
 
 /**
- * Whether an address may be exchanged through the DHT. A private address may only if the DHT servers are known to see
- * this machine at a private IP, which means that the DHT is internal.
+ * Whether an address may be exchanged through the DHT. Private addresses are allowed only in an internal DHT, which is
+ * recognised by its servers seeing this machine at a private IP (`seen`).
  */
 const mayPass = (ip: string | null, seen: string | null): boolean =>
   (seen !== null && !isPublic(seen)) || (ip !== null && isPublic(ip))

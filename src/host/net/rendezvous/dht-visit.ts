@@ -59,7 +59,7 @@ export interface RendezvousStatus extends ContactResult {
 }
 
 interface ContactResult {
-  readonly fault: string | null
+  readonly failure: string | null
   readonly seen: string | null
   readonly relays: boolean
 }
@@ -68,8 +68,9 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   const { isInside, own } = options
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_MS)])
   const gate = new DhtConnectionGater(options.rendezvous, isInside)
-  // Announce addresses only in the DHT provider record, not through libp2p's identify protocol. go-libp2p servers
-  // forget an address after 15 minutes if identify reported it, but this machine republishes only once an hour.
+  // The addresses that libp2p announces. The list is filled only while the DHT provider record is built, so that
+  // libp2p's identify protocol never sends them. go-libp2p servers forget an address after 15 minutes if they learned
+  // it through identify, and this machine republishes only once an hour.
   let forRecord: readonly Multiaddr[] = []
   const node = await startPublicNode({
     privateKey: options.key,
@@ -80,7 +81,8 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   })
   try {
     const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
-    if (statuses.every(({ fault }) => fault !== null)) return { statuses, seen: null, keepers: 0, found: [] }
+    if (statuses.every(({ failure }) => failure !== null))
+      return { statuses, seen: null, keepers: 0, found: [] }
     const views = new Map(statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]))
     const outside = observedIps([...views.values()].flatMap((ip) => ip ?? []))
     const { seen } = outside
@@ -89,7 +91,8 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     // Publish before looking up, so that at least one of two simultaneously starting machines finds the other.
     forRecord = advertised
     const provided = advertised.length === 0 ? 0 : provide(node.services.dht, options.place, signal)
-    // `provide` has already built its record synchronously, so stop announcing the addresses.
+    // `provide` has already copied our addresses into the DHT record. Clear the list, so that libp2p does not also send
+    // them through its identify protocol, which would make servers expire them early.
     forRecord = []
     const keepers = await provided
     const selves = [options.key, ...options.former].map(peerIdFromPrivateKey)
@@ -141,8 +144,9 @@ async function contactAll(
 }
 
 /**
- * Connects to one rendezvous server and runs libp2p's identify protocol. All of the server's addresses go into one
- * dial, because the server handles only one identify request at a time.
+ * Connects to one rendezvous server, and uses libp2p's identify protocol to learn its protocols and the IP at which it
+ * sees us. The server's addresses are dialled in one call. Separate dials would cause concurrent identify requests,
+ * which the server rejects.
  */
 async function contact(
   node: PublicNode,
@@ -156,16 +160,17 @@ async function contact(
     const { protocols, observedAddr } = await node.services.identify.identify(connection, {
       signal: timeout,
     })
-    const fault = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
+    const failure = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
     const seen = observedAddr === undefined ? null : ipOf(observedAddr)
-    return { fault, seen, relays: protocols.includes(ROOM_PROTOCOL) }
+    return { failure, seen, relays: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
-    // A refusal may be a rate limit, because public DHT servers accept only eight connections per IP address.
+    // A server that closes the connection may have reached its limit: public DHT servers accept only eight connections
+    // per client IP. The error message therefore names that cause too.
     const busy =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
-    const fault = kind === 'refused' ? busy : text
-    return { fault, seen: null, relays: false }
+    const failure = kind === 'refused' ? busy : text
+    return { failure, seen: null, relays: false }
   }
 }
 
@@ -178,7 +183,7 @@ async function provide(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Pr
     for await (const event of dht.provide(cidOf(dhtKey), { signal }))
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') keepers += 1
   } catch {
-    // After a timeout, the nodes that already stored the record still count.
+    // Publishing to the DHT timed out. Return the number of DHT nodes that have stored the record so far.
   }
   return keepers
 }
@@ -196,7 +201,7 @@ async function providers(
         for (const { id, multiaddrs } of event.providers)
           if (!selves.some((self) => id.equals(self))) found.push(multiaddrs)
   } catch {
-    // After a timeout, return the providers that were found so far.
+    // The DHT lookup timed out. Return the addresses that were found so far.
   }
   return found
 }

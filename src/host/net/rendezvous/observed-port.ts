@@ -48,8 +48,8 @@ export async function watchObservedPort(
   let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
   while (!ending.aborted) {
     const now = performance.now()
-    // Query the public port again when addresses or connections change, because the machine may be behind a different
-    // router.
+    // This key changes when our addresses or rendezvous connections do. The machine may then be behind a different NAT
+    // router, so a change triggers a new query for our public WireGuard port.
     const networkKey = isWanted()
       ? [...network.addresses().map(String), ...rooms.connections].sort().join()
       : ''
@@ -82,7 +82,8 @@ export async function requestObservedPort(
     return await conversation.receive(textSchema, signal)
   } finally {
     await mesh.beacon(key, null)
-    // Close the stream, because the server allows only one per connection and would reject the next request.
+    // Close the stream of this port query. The rendezvous server allows only one such stream per connection, and would
+    // otherwise reject the next query.
     conversation.stream.abort(new Error('answered'))
   }
 }

@@ -40,8 +40,8 @@ export async function startPublicNode({ dht, ...options }: PublicNodeOptions): P
     ...options,
     ...publicParts(),
     services: {
-      // Disable automatic identify on clients. They call it explicitly, and a server rejects a second concurrent
-      // request.
+      // DHT clients run libp2p's identify protocol explicitly after dialling. Do not also run it automatically for
+      // them, because a server rejects a second concurrent identify request.
       identify: identify({ runOnConnectionOpen: !dht.clientMode }),
       ping: ping(),
       ownAddresses: ({ addressManager }) => addressManager,

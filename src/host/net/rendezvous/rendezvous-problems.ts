@@ -4,7 +4,7 @@ import type { RendezvousStatus, VisitResult } from './dht-visit.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
 export interface VisitOutcome extends VisitResult {
-  /** How many of the discovered machines were reached and belong to this network. */
+  /** How many of the machines found through the rendezvous servers were reached and have our network token. */
   readonly met: number
 }
 
@@ -15,7 +15,7 @@ export function rendezvousProblems(
   { statuses, keepers, found, met }: VisitOutcome,
   hasCluster: boolean,
 ): HostProblem[] {
-  const unreached = statuses.filter(({ fault }) => fault !== null)
+  const unreached = statuses.filter(({ failure }) => failure !== null)
   const reached = `${countOf(statuses) - countOf(unreached)} of ${countOf(statuses)} rendezvous servers answer`
   if (unreached.length === statuses.length) {
     const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${listed(unreached)}`
@@ -30,13 +30,14 @@ export function rendezvousProblems(
     const message = `${reached}, and know ${found.length} other machine${found.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
     const hint = statuses.some(({ relays }) => relays)
       ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
-      : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
+      : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
-  // Do not mention unreachable DHT entries, because they may be stale entries of machines that are already connected.
+  // The message omits DHT entries whose addresses could not be reached. They may be old addresses of machines that are
+  // already connected, so they do not prove that more machines exist.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
-    'start the other machines with the same token and the same rendezvous servers; no clock may be off by more than a day'
+    'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
 }
 
@@ -54,5 +55,5 @@ const countOf = (statuses: readonly RendezvousStatus[]): number =>
 const listed = (statuses: readonly RendezvousStatus[]): string =>
   statuses
     .slice(0, 4)
-    .map(({ address, fault }) => `${address} (${fault})`)
+    .map(({ address, failure }) => `${address} (${failure})`)
     .join(', ')

@@ -57,7 +57,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   >
   readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
   readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
-  /** Returns the cluster status. A machine that knows a leader has found its cluster and can stop searching. */
+  /** Returns the cluster status. Once it names a leader, the rendezvous client stops searching for the cluster. */
   readonly status: () => {
     readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
     readonly nodes: readonly Pick<StatusDocument['nodes'][number], 'id' | 'alive'>[]
@@ -101,7 +101,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     const met = byAddress + byRoom
     outcome = { ...seen, met }
     connected = network.connected().length
-    const open = seen.statuses.filter(({ fault }) => fault === null).length
+    const open = seen.statuses.filter(({ failure }) => failure === null).length
     failingSince = open > 0 && seen.keepers > 0 ? null : (failingSince ?? performance.now())
     options.count('rendezvous.visit', { reached: open > 0 ? 'yes' : 'no' })
     options.log('debug', 'rendezvous.visit', { open, keepers: seen.keepers, found: seen.found.length, met })
@@ -112,8 +112,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
     await sleep(HEAD_START_MS, null, { signal })
-    // Look for peers through the rendezvous relay only until the cluster is found. After that, the cluster supplies the
-    // peers' addresses, and new machines connect on their own.
+    // Connect to the machines that the rendezvous servers list only while this machine has not found its cluster. After
+    // that, it learns peer addresses from the cluster, and new machines dial it themselves.
     return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
   }
 
@@ -125,10 +125,11 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     schedule.sees(cluster.leader !== null, now)
     schedule.stands(
       {
-        // Also republish after a clock jump, because DHT keys depend on the date and peers search only within one day.
+        // Republish this machine's addresses if they changed, or if the clock jumped by more than a day. The DHT key
+        // depends on the date, so peers would no longer find the old record.
         hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
         callers: network.inboundPeers(),
-        isSilent: (member) => unreachable.has(member),
+        isUnreachable: (member) => unreachable.has(member),
       },
       now,
     )
@@ -137,7 +138,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
   const run = async (): Promise<void> => {
     while (!ending.signal.aborted) {
       const [isPublished, isReached] = await visit().then(
-        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ fault }) => fault === null)] as const,
+        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ failure }) => failure === null)] as const,
         (error: unknown) => {
           options.log('warn', 'rendezvous.failed', { message: String(error) })
           return [false, true] as const
@@ -158,14 +159,16 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   return {
     problems: () => {
-      // Stop reporting unreachable machines once another peer has connected, because it may be one of those machines.
+      // Warnings that the last rendezvous lookup reached no other machine are outdated if this machine has since found
+      // its cluster or gained a peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {
       ending.abort()
-      // Close the sessions without waiting for the lookup loop, because closing them ends the loop's pending requests.
+      // Close the rendezvous sessions while waiting for the background loops (`running`) to end. The loops may be
+      // blocked on a request to a server, and closing the session cancels that request.
       await Promise.all([running, rooms.stop()])
     },
   }

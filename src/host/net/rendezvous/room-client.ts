@@ -43,7 +43,10 @@ import { groupByRendezvous } from './rendezvous-addresses.ts'
  * machines have servers in common.
  */
 const RENDEZVOUS_MAX = 3
-/** For how many old network tokens, besides the newest and the configured token, rendezvous sessions stay open. */
+/**
+ * After token rotations, this machine stays registered at the rendezvous servers under this many old tokens, so that
+ * members that missed a rotation can find it. The token in the configuration file is kept in addition.
+ */
 const OLD_ROOMS_MAX = 1
 /** How many of the machines listed by a rendezvous server are dialled. They supply the addresses of the others. */
 const DIALS_MAX = 8
@@ -217,7 +220,8 @@ class Room {
     const take = async (stream: Stream): Promise<void> => {
       await acceptOrReject(stream, async (offered, signal) => {
         await offered.receive(textSchema, signal)
-        // Accept any stream, because the handshake that follows verifies that the other end has the token.
+        // Accept every connection that the rendezvous server relays to us. That is safe, because the libp2p handshake
+        // that follows verifies that the other machine has the network token.
         return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
       })
     }
@@ -264,8 +268,8 @@ class RoomSession {
     try {
       return await requestRelay(name, connection, RELAYED_MAX)
     } catch (error) {
-      // Test the session with a keepalive, because a NAT may have dropped the connection. A failure reopens the
-      // session.
+      // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
+      // requesting the list of other machines. If that request fails too, the client reconnects.
       if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
       throw error
     }

@@ -14,7 +14,10 @@ export const UNREACHED_MAX_MS = 30_000
  * How long the leader or a peer must be missing to trigger a rendezvous lookup. It outlasts a normal leader election.
  */
 export const LOST_MS = 15_000
-/** Limits the extra rendezvous lookups that a missing member triggers, because the member may simply be powered off. */
+/**
+ * The rate limit for republishing this machine's addresses ahead of schedule. Losing a peer triggers republishing in
+ * case our public IP has changed, but usually the peer was just powered off.
+ */
 const EARLY_PER_SECOND = 1 / 600
 const EARLY_AT_ONCE = 3
 
@@ -22,7 +25,7 @@ export interface Reachability {
   readonly hasMoved: boolean
   /** The connected peers that dialled this machine from other sites. */
   readonly callers: readonly string[]
-  isSilent(member: string): boolean
+  isUnreachable(member: string): boolean
 }
 
 export class VisitSchedule {
@@ -32,7 +35,8 @@ export class VisitSchedule {
   #isReached = true
   readonly #callers = new Set<string>()
   /**
-   * Since when a peer that used to dial this machine has been unreachable, a sign that our public IP may have changed.
+   * When a peer that had dialled this machine became unreachable, or null. The peer may be unable to reconnect because
+   * our public IP has changed, so a long absence makes this machine republish its addresses.
    */
   #missedSince: number | null = null
   readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
@@ -42,9 +46,9 @@ export class VisitSchedule {
     if (isSettled) this.#settledAt = now
   }
 
-  stands({ hasMoved, callers, isSilent }: Reachability, now: number): void {
+  stands({ hasMoved, callers, isUnreachable }: Reachability, now: number): void {
     for (const caller of callers) this.#callers.add(caller)
-    const isMissed = [...this.#callers].some(isSilent)
+    const isMissed = [...this.#callers].some(isUnreachable)
     this.#missedSince = isMissed ? (this.#missedSince ?? now) : null
     const isLong = this.#missedSince !== null && now - this.#missedSince >= LOST_MS
     if (!this.#mustRepublish && (hasMoved || isLong)) this.#mustRepublish = this.#early.take(1, now)

@@ -57,7 +57,7 @@ export const unreachableError = (name: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_SILENT',
     `${name} does not answer`,
-    `\`muster status\` shows whether the machine is reachable; or run the command on ${name}`,
+    `check with \`muster status\` whether the machine is reachable, or run the command on ${name}`,
   )
 
 const interruptedError = (name: string): PeerCallError =>

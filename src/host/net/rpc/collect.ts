@@ -25,7 +25,8 @@ export async function itemsFrom<Request extends object, Item>(
     // Check the signal, because an aborted response ends without an error and would look complete.
     return signal.aborted ? null : items
   }
-  // Also wait for the abort itself, because an RPC handler on this machine may ignore the signal and never return.
+  // Race the RPC response against the abort signal. A handler that runs on this machine may ignore the signal, and the
+  // caller would then wait forever.
   const { promise: aborted, resolve } = Promise.withResolvers<null>()
   const onAbort = (): void => resolve(null)
   signal.addEventListener('abort', onAbort)

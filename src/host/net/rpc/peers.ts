@@ -74,7 +74,7 @@ export function startPeers(options: PeersOptions): Peers {
       if (local) return (await local.run(request as never, signal, self)) as never
       if (network === null) throw new Error('it is not connected')
       const open = viaPeer(network.streams, id as NodeId)
-      // A long-running call does not dial, so it fails at once if the member is disconnected.
+      // Long-running RPCs (those with keepalives) use only an existing connection, and fail at once without one.
       if (call.keepaliveMs !== undefined) return await sendLongRequest(open, call, request, signal)
       if (!(await connectSoon(network, id as NodeId, signal))) throw new Error('it is not connected')
       return await sendRequest(open, call, request, signal)

@@ -7,7 +7,7 @@ import { HintedError } from '../../../core/base/hinted-error.ts'
 import { jsonCodec } from '../p2p/streams/typed-stream.ts'
 import type { RequestType } from './exchange.ts'
 
-/** `about` names the call. The call's handler parses the other fields. */
+/** The schema of a peer RPC request. `about` is the RPC's name, and the RPC's handler validates the other fields. */
 export const peerRequestSchema = z.looseObject({ about: z.string() })
 export type PeerRequest = Readonly<z.infer<typeof peerRequestSchema>>
 

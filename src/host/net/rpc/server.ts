@@ -93,7 +93,7 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
     const end = (): void => ending.abort()
     stream.addEventListener('close', end)
     const membershipCheck = setInterval(() => {
-      if (!isMember(from)) stream.abort(new Error('no member any more'))
+      if (!isMember(from)) stream.abort(new Error('the caller is no longer a member'))
     }, MEMBERSHIP_CHECK_MS)
     try {
       await dispatch(from, conversation, ending)

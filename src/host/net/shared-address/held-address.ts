@@ -17,7 +17,7 @@ type Outcome =
   | { readonly kind: 'unchanged' }
   /** The virtual IP was assigned. `isLate` means that the lease expired meanwhile, so no ARP announcement was sent. */
   | { readonly kind: 'set'; readonly isLate: boolean }
-  | { readonly kind: 'failed'; readonly fault: string }
+  | { readonly kind: 'failed'; readonly error: string }
 
 export class HeldAddress {
   readonly #log: WriteLog
@@ -58,11 +58,12 @@ export class HeldAddress {
       this.#renewals.renew(address, card, seconds)
       return { kind: 'unchanged' }
     }
-    const fault = await setAddress(address, card, seconds)
-    if (fault !== null) return { kind: 'failed', fault }
+    const error = await setAddress(address, card, seconds)
+    if (error !== null) return { kind: 'failed', error }
     this.#placed = { address, card }
     this.#log('info', 'address.set', { address, card })
-    // Do not announce the virtual IP if the lease has expired meanwhile, because another server may hold it now.
+    // If this server's lease on the virtual IP expired while `ip` was running, send no ARP announcement, because
+    // another server may hold the address now.
     if (performance.now() >= until) return { kind: 'set', isLate: true }
     this.announce()
     this.#endAnnouncements()

@@ -1,6 +1,6 @@
 /**
- * Records the virtual IP and its network interface on disk. A cluster's only server needs this record to remove the
- * address later, because there the address does not expire when the daemon stops.
+ * Records the virtual IP and its network interface on disk. In a single-server cluster the virtual IP never expires, so
+ * muster needs this record to remove the address after the daemon has stopped.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'

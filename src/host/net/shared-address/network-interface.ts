@@ -83,7 +83,8 @@ export async function setAddress(
   device: string,
   seconds: number | 'forever',
 ): Promise<string | null> {
-  // With `ndisc_notify`, the kernel announces the address to its neighbours after duplicate address detection.
+  // Enable `ndisc_notify`, so that the kernel sends an unsolicited neighbour advertisement (IPv6's gratuitous ARP) for
+  // the new address once duplicate address detection has passed.
   if (isIPv6(address))
     await writeFile(`/proc/sys/net/ipv6/conf/${device}/ndisc_notify`, '1').catch(() => undefined)
   const { ok, stderr } = await runNetworkTool('ip', commandLine(address, device, seconds))
@@ -132,7 +133,8 @@ export class Renewals {
     const forget = (): void => {
       if (this.#ip === ip) this.#ip = null
     }
-    // If `ip` dies, the next renewal restarts it, and the caller reassigns an address that has expired.
+    // Forget the `ip -batch` process if it dies, so that the next renewal of the virtual IP's lifetime starts a new
+    // one. If the address expires in between, the caller assigns it again.
     ip.once('error', forget).once('exit', forget)
     ip.stdin.on('error', forget)
     ip.unref()
@@ -144,7 +146,8 @@ export class Renewals {
 export async function removeAddress(address: string, device: string): Promise<void> {
   const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', device])
   if (ok) return
-  // Check whether the address remains, because deletion also fails if it has expired or the interface is gone.
+  // `ip address delete` also fails if the address has already expired or the interface is gone. Treat the failure as an
+  // error only if the address is still assigned.
   const held =
     (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', device)) ?? []
   if (held.some(({ addr_info }) => addr_info.length > 0)) throw new Error(stderr.trim())
@@ -158,7 +161,8 @@ const POLL_MS = 100
 export async function resolveMacAddress(address: string, device: string): Promise<string | null> {
   await runNetworkTool('ip', ['neighbour', 'delete', address, 'dev', device])
   await sendFrom(null, address)
-  // Use a deadline instead of counting attempts, because `ip` can take a second on a very busy machine.
+  // Poll the kernel's neighbour table for the MAC address until a deadline. A fixed number of polls could take far too
+  // long, because each run of `ip` can take a second on a busy machine.
   for (const end = performance.now() + ANSWER_MS; performance.now() < end; ) {
     await sleep(POLL_MS)
     const [found] = (await queryIp(neighboursSchema, 'neighbour', 'show', 'to', address, 'dev', device)) ?? []
@@ -168,14 +172,14 @@ export async function resolveMacAddress(address: string, device: string): Promis
 }
 
 /**
- * How long to wait for an ARP reply when checking for a duplicate IP. It must cover the kernel's second request,
- * because the kernel ignores replies during a neighbour entry's first second.
+ * How long to wait for an ARP reply when checking whether another machine uses an IP. The kernel ignores replies in the
+ * first second after a neighbour entry is created, so the wait must include the ARP retry after that second.
  */
 const DUPLICATE_CHECK_MS = 2_000
 
 /**
- * Whether IPv6 duplicate address detection failed, so that the kernel does not use the address. Only a non-expiring
- * address stays on the interface with the `dadfailed` flag. The kernel deletes other addresses.
+ * Whether the kernel has flagged an IPv6 address as `dadfailed`, which means that another machine uses it. This detects
+ * conflicts only for addresses without a lifetime, because the kernel deletes the others instead of flagging.
  */
 export async function isRefused(address: string, device: string): Promise<boolean> {
   if (!isIPv6(address)) return false
@@ -191,8 +195,8 @@ export async function isRefused(address: string, device: string): Promise<boolea
  */
 export async function findDuplicateMac(address: string, device: string): Promise<string | null> {
   if (isIPv6(address)) return null
-  // Packets to a local address never leave the machine. To send an ARP request anyway, add a neighbour entry with the
-  // broadcast MAC address in the `probe` state, which the kernel then probes.
+  // The kernel normally sends no ARP request for an IP that this machine has itself. Force a broadcast request by
+  // adding a neighbour entry for the IP, in the `probe` state and with the broadcast MAC address.
   const entry = [address, 'dev', device]
   await runNetworkTool('ip', ['neighbour', 'replace', ...entry, 'lladdr', BROADCAST_MAC, 'nud', 'probe'])
   await sleep(DUPLICATE_CHECK_MS)
@@ -228,9 +232,9 @@ async function sendGratuitousArp(address: string, device: string): Promise<boole
 }
 
 /**
- * Makes the kernel broadcast an ARP request from the virtual IP, by sending a packet to a neighbour that is not in the
- * ARP cache. This machine must send no other traffic to that neighbour. Otherwise the ARP request would come from the
- * primary address, and clients would keep sending to the previous server for up to half a minute.
+ * Announces the virtual IP when arping is unavailable, by sending a packet from the virtual IP to an unused address on
+ * the LAN. The kernel then broadcasts an ARP request with the virtual IP as sender, which updates clients' ARP caches.
+ * For a destination with other traffic, the kernel might name the interface's primary address as the sender instead.
  */
 async function triggerArpRequest(address: string, device: string): Promise<void> {
   const known = (await queryIp(neighboursSchema, '-4', 'neighbour', 'show', 'dev', device)) ?? []
@@ -242,7 +246,8 @@ async function triggerArpRequest(address: string, device: string): Promise<void>
   const quiet = neighboursOf(address, networks).find((each) => !used.has(each))
   if (quiet === undefined) return
   await sendFrom(address, quiet)
-  // Delete the ARP cache entry, so that the next announcement can trigger an ARP request for this neighbour again.
+  // Delete the ARP cache entry that the packet created. The next announcement of the virtual IP again needs a
+  // destination that is not cached, because only then does the kernel broadcast an ARP request.
   await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', device])
 }
 

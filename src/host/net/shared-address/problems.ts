@@ -3,7 +3,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =
-  'If kube-vip on a server uses the address: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
+  'If kube-vip on a server uses the address, run `muster config unset distribution.kubevip`, wait until `muster rollout status` says done, then run `kubectl -n kube-system delete daemonset kube-vip`'
 
 /** Reports that another machine already uses the cluster's virtual IP. `mac` is null if unknown. */
 export const taken = (address: string, mac: string | null): HostProblem => ({

@@ -67,7 +67,10 @@ class AddressController implements SharedAddress {
   #checkedAddress: string | null = null
   /** Whether the interface's primary address comes from DHCP. */
   #isDhcp = false
-  /** Whether `ip` failed to assign the virtual IP. If so, this server is ineligible until its next interface check. */
+  /**
+   * Whether `ip` failed to assign the virtual IP. If so, this server reports that it cannot hold the virtual IP until
+   * it next checks its network interfaces.
+   */
   #fails = false
 
   constructor(parts: Parts) {
@@ -109,7 +112,7 @@ class AddressController implements SharedAddress {
 
   async #begin(): Promise<Controller> {
     const left = this.#held.placed
-    // Remove a leftover address if the cluster's virtual IP was changed while the daemon was down.
+    // An earlier daemon run may have left a virtual IP on the interface. Remove it if the plan no longer specifies it.
     if (left !== null && left.address !== this.#parts.expected) await this.#remove().catch(() => undefined)
     return { isCoalesced: true, reconcile: () => this.#pass().then(() => CHECK_MS) }
   }
@@ -147,7 +150,8 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // Acknowledge only requests to release the virtual IP, so that a lease renewal does not trigger a status report.
+      // `done` acknowledges the sequence number of the last request to release the virtual IP. Lease renewals are not
+      // acknowledged, because each renewal would then change this status and cause a needless report.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),
@@ -183,14 +187,15 @@ class AddressController implements SharedAddress {
       this.#problems = this.#conflicts.strangerProblems
       return
     }
-    // Read the desired state again, because the lease may have been renewed or ended during the conflict check.
+    // Checking the LAN for an IP conflict takes time, during which this server's lease on the virtual IP may have been
+    // renewed or ended. Read the desired state again.
     const order = this.#order
     if (order?.address !== address || typeof order.hold === 'string') return
     this.#problems = []
     const outcome = await this.#held.hold(address, card, order.hold.until)
     if (outcome.kind === 'unchanged') return
     this.#fails = outcome.kind === 'failed'
-    if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.fault)]
+    if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.error)]
     else if (!outcome.isLate) this.#checkDuplicate()
   }
 
@@ -222,8 +227,8 @@ class AddressController implements SharedAddress {
 }
 
 /**
- * Whether the interface has a primary address besides the virtual IP. When a DHCP lease is lost, the virtual IP stays
- * on the interface, but replies no longer have a route to the LAN.
+ * Whether the interface `card` has an address of its own besides the virtual IP (`shared`). Without one, as after
+ * losing its DHCP lease, the machine has no route to the LAN and cannot answer clients of the virtual IP.
  */
 const isInNetwork = (card: string, shared: string): boolean =>
   (networkInterfaces()[card] ?? []).some(

@@ -16,7 +16,7 @@ import type { ClusterCaller } from '../../net/rpc/collect.ts'
 import { itemFrom, itemsFromAnyServer } from '../../net/rpc/collect.ts'
 
 export interface HealthPoller {
-  look(): Promise<ClusterHealth>
+  poll(): Promise<ClusterHealth>
 }
 
 /** How long results are reused before members are polled again. The dashboard itself refreshes every 2 s. */
@@ -29,7 +29,10 @@ const APPS_MS = 20_000
 export const APPS_MAX = 1_000
 /** The maximum number of machines polled per round. Machines with the oldest reports go first. */
 const ASKED_MAX = 32
-/** The lifetime of a cached health report. It is multiplied by the number of rounds needed to poll every machine. */
+/**
+ * How long a machine's health report stays valid. A large cluster is polled in batches, and this time is then
+ * multiplied by the number of batches.
+ */
 const OLD_MS = 60_000
 
 const share = z.number().min(0).max(1)
@@ -146,7 +149,7 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
   }
 
   return {
-    async look() {
+    async poll() {
       const seen = status()
       const now = { atMs: performance.now(), unreachable: unreachableIds(seen) }
       const isChanged = now.unreachable !== began.unreachable

@@ -26,9 +26,9 @@ import { readVolumes, readWorkloads } from './read-workloads.ts'
 /** Every method except `machine` throws a PeerCallError unless this machine runs a working Kubernetes API server. */
 export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
-  /** @param isBrief true if the caller needs reasons only for apps that are down, which saves API calls */
+  /** @param isBrief saves API calls by explaining only why apps are down, and not why they are degraded */
   apps(isBrief: boolean): Promise<readonly AppHealth[]>
-  remarks(): Promise<AppWarnings>
+  appWarnings(): Promise<AppWarnings>
   volumes(): Promise<readonly Volume[]>
 }
 
@@ -42,7 +42,7 @@ export interface LocalHealthOptions extends LocalControlPlane {
 
 /** The minimum time that workloads are cached, so that concurrent callers share one read of the API. */
 const CACHE_MIN_MS = 2_000
-/** Workloads are cached for this multiple of the time that reading took, so a large cluster is read less often. */
+/** The cache lifetime is the duration of the last API read times this factor, to limit the load on large clusters. */
 const CACHE_FACTOR = 5
 
 export function localHealth({
@@ -83,7 +83,7 @@ export function localHealth({
       const endpoints = endpointsOf(index, own.status().cluster.address?.address)
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
     },
-    async remarks() {
+    async appWarnings() {
       const index = indexOf(await readAll())
       return {
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),

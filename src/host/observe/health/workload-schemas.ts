@@ -87,7 +87,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isOver: pod.isFinished,
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
   hasRestarted: status.containerStatuses.some(({ restartCount }) => (restartCount ?? 0) > 0),
-  fault: podError(status),
+  failure: podError(status),
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({
     name: image,
     policy: imagePullPolicy || 'IfNotPresent',

@@ -42,9 +42,9 @@ export class FactRedactor {
   }
 }
 
-/** Returns a secret and its two halves, because program output may be truncated in the middle of the secret. */
+/** Returns a secret and its two halves, so that the secret is also redacted when truncated output has only one half. */
 function withHalves(text: string): string[] {
-  // Do not split URLs, because the first half could match unrelated URLs.
+  // Redact a secret URL only as a whole. Its first half (scheme and host) could also occur in harmless URLs.
   if (text.includes('://')) return [text]
   const half = Math.ceil(text.length / 2)
   return [text, text.slice(0, half), text.slice(-half)]

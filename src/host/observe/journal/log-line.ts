@@ -8,7 +8,10 @@ export type ProgramLogSource = Exclude<LogSource, 'muster'>
 
 /** The maximum length of a log line. Longer lines, such as dumped documents, are truncated. */
 const TEXT_MAX = 4_096
-/** The maximum length of a line before redaction. It exceeds the final limit because redaction can shorten text. */
+/**
+ * Log lines are cut to this length before secrets are redacted, and to TEXT_MAX afterwards. This limit is larger,
+ * because redaction can shorten a line.
+ */
 const RAW_MAX = 4 * TEXT_MAX
 
 export const logLineSchema = z.object({

@@ -7,7 +7,7 @@ import { type LogReader, lastOf } from './log-reader.ts'
 const EVENTS_MAX = 1_000
 
 export interface LogRingBuffer {
-  /** @param earlier supplies the lines that are older than the contents of the buffer */
+  /** Returns a reader for the buffer. Lines older than the buffer's contents are read from `earlier`. */
   reader(earlier: Pick<LogReader, 'recent'> | null): LogReader
   stop(): void
 }

@@ -11,17 +11,17 @@ const KEY_LINES_MAX = 128
 
 export class Redactor {
   readonly #known: readonly string[]
-  /** How many more lines of each stream may belong to a private key. */
+  /** For each log stream, the maximum number of lines that remain to be redacted after a private key header. */
   readonly #keys = new Map<string, number>()
 
-  /** @param known every encoding of each secret */
+  /** @param known the secrets to redact, each listed in every form that may appear in a log, such as base64 */
   constructor(known: Iterable<string>) {
     const long = [...new Set(known)].filter((text) => text.length >= KNOWN_MIN)
     // Replace the longest secrets first. Once a substring is redacted, the longer secret would no longer match.
     this.#known = long.sort((a, b) => b.length - a.length)
   }
 
-  /** @param byShape redacts unknown secrets by pattern, after the known secrets are replaced */
+  /** Replaces the known secrets in the text, then calls `byShape` to redact anything else that looks like a secret. */
   redact(text: string, byShape = redactSecrets): string {
     let shown = text
     for (const secret of this.#known) if (shown.includes(secret)) shown = shown.replaceAll(secret, REDACTED)

@@ -147,11 +147,11 @@ function podRanges({ cluster }: PreflightConfig): HostProblem[] {
     {
       code: `${kind}.range-overlap`,
       severity: 'error',
-      message: `the range ${range} of ${flag === 'cluster-cidr' ? 'pods' : 'services'} overlaps ${other}`,
+      message: `the ${flag === 'cluster-cidr' ? 'pod' : 'service'} IP range ${range} overlaps ${other}`,
       hint:
         kind === 'k0s'
           ? 'k0s always uses this range: use k3s, or move this machine to a different subnet'
-          : `set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so renumber the overlapping network instead`,
+          : `for a new cluster, set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster. For an existing cluster, renumber the overlapping network instead`,
     },
   ]
 }
@@ -171,8 +171,8 @@ async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<H
 }
 
 /**
- * An unused loopback address on which to test the datastore's ports, because the mesh address does not exist yet.
- * Binding to it fails only if another program listens on all addresses.
+ * The loopback address used to check that the datastore's ports are free before the mesh address exists. Nothing else
+ * uses this address, so binding fails only if another program listens on the port on all addresses.
  */
 const PROBE_ADDRESS = '127.0.0.86'
 

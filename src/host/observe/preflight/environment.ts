@@ -47,7 +47,9 @@ function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root
   if (!isKubernetes(kind)) return []
   const offered = controllersIn(root)
   const missing = offered === null ? [] : CONTROLLERS.filter((name) => !offered.includes(name))
-  return missing.length === 0 ? [] : [noCgroups(kind, `no cgroup controllers for ${missing.join(', ')}`)]
+  return missing.length === 0
+    ? []
+    : [noCgroups(kind, `the kubelet needs cgroup controllers that are not enabled: ${missing.join(', ')}`)]
 }
 
 function controllersIn(root: string): readonly string[] | null {
@@ -134,14 +136,14 @@ export async function checkRendezvous(wanted: {
   if (wanted.rendezvous.length === 0) return []
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
   const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol)
-  return statuses.map(({ address, fault, seen }) => {
+  return statuses.map(({ address, failure, seen }) => {
     const name = `way to ${address}`
-    if (fault === null)
+    if (failure === null)
       return { name, about: `the rendezvous answers, and sees this machine at ${seen}`, problems: [] }
     const problem: HostProblem = {
       code: 'rendezvous.shut',
       severity: 'warning',
-      message: `no rendezvous server responds at this address: ${fault}`,
+      message: `no rendezvous server responds at this address: ${failure}`,
       hint: 'correct the address under muster.discovery.rendezvous, or allow connections to the server’s port in the firewall',
     }
     return { name, about: '', problems: [problem] }

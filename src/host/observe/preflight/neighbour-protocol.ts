@@ -18,7 +18,10 @@ const reportSchema = z.object({
   name: z.string().regex(/^[A-Za-z0-9_.-]{1,64}$/),
   /** The sender's wall-clock time in Unix milliseconds. */
   now: z.number().int().min(0),
-  /** The sender's mesh UDP port, which peers can probe until WireGuard binds it. Null after that. */
+  /**
+   * The sender's WireGuard UDP port, which the recipient probes to detect a firewall. Null once WireGuard has bound the
+   * port, because the probe relies on the "port unreachable" reply of a closed port.
+   */
   idlePort: z.number().int().min(1).max(65_535).nullable(),
   /** The network paths (`udp`, `mesh`) on which the sender's probes do not reach the recipient. */
   lost: z.array(z.string().max(16)).max(8),

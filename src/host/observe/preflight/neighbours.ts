@@ -2,7 +2,7 @@
 import { codeOfNeighbour, type HostProblem } from '../../../core/base/problem.ts'
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
-/** The largest tolerated clock skew. With more, one machine's new certificates are not yet valid on another. */
+/** The maximum tolerated clock skew. A larger skew can make machines reject new certificates as not yet valid. */
 const CLOCK_SKEW_MAX_MS = 60_000
 /** How long a failure must last to be reported. The mesh needs about 20 s to recover from an IP or token change. */
 export const REPORT_AFTER_MS = 30_000
@@ -11,7 +11,10 @@ export const FORGET_MS = 30_000
 interface Neighbour {
   word: NeighbourReport
   aheadMs: number
-  /** The monotonic time when clock skew was first seen, or null. Brief skew after a boot is not reported. */
+  /**
+   * The monotonic time since which this peer's clock has differed too much from ours, or null. It is used to report
+   * only lasting skew, because clocks are often wrong just after a boot.
+   */
   apartSince: number | null
   heardAt: number
 }
@@ -102,7 +105,7 @@ export class Neighbours {
           code: `clock.differs.${word.name}`,
           severity: 'warning',
           message: `the clock of ${word.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
-          hint: 'certificates issued by one machine may not be valid on the other: correct the clock that is wrong, such as with `timedatectl set-ntp true`',
+          hint: 'certificates issued by one machine may not be valid on the other: synchronise both clocks, for example with `timedatectl set-ntp true`',
         })
       for (const { code, message, hint } of word.problems)
         problems.push({

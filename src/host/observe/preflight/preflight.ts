@@ -36,11 +36,12 @@ import { Neighbours } from './neighbours.ts'
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
 /**
- * A WireGuard tunnel counts as down after receiving nothing for this long. A working tunnel is never that quiet when
- * probed, because WireGuard answers with a keepalive within 10 s even if a firewall drops the probe.
+ * The WireGuard tunnel to a peer counts as down if nothing was received for this long while we probe the peer. A
+ * working tunnel is never silent for so long: WireGuard acknowledges data with a keepalive within 10 s, even if the
+ * peer's firewall drops the decrypted probe.
  */
 const TUNNEL_IDLE_MS = 30_000
-/** The number of peers probed per round. Up to the same number of peers with failures are probed in addition. */
+/** Each round probes up to this many peers, plus up to this many peers that have known problems. */
 const PEERS_MAX = 8
 const PROBLEMS_MAX = 8
 
@@ -48,7 +49,10 @@ const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
 const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
-/** A placeholder problem code that delays cluster bootstrap while new routes are checked for IP range overlaps. */
+/**
+ * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
+ * ranges. Reporting a problem keeps the cluster from forming before the result is known.
+ */
 const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
@@ -64,7 +68,10 @@ export interface PreflightOptions {
 
 export interface Preflight {
   problems(): HostProblem[]
-  /** Registers a new peer. Call this before the state machine learns of the peer and may form a cluster with it. */
+  /**
+   * Registers a newly connected peer, and rechecks the local routes for IP range overlaps. Call this before the core
+   * state machine learns of the peer, because it could otherwise form a cluster despite an overlap.
+   */
   connected(peer: NodeId, addresses: readonly string[]): void
   join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
   stop(): Promise<void>
@@ -72,7 +79,7 @@ export interface Preflight {
 
 export function startPreflight(options: PreflightOptions): Preflight {
   const { prospect, first, status, planned, traffic, onProblems, log, routes = readKernelRoutes } = options
-  const isFounded = (): boolean => planned() !== null
+  const isFormed = (): boolean => planned() !== null
   const { meshPort, interfaceName } = prospect
   const hasMesh = prospect.cluster.vpnMode !== 'none'
   const neighbours = new Neighbours()
@@ -94,7 +101,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
   const reportProblems = (more: readonly string[] = []): void =>
     onProblems([...own.map(({ code }) => code), ...more])
   const recheck = async (): Promise<void> => {
-    const found = isFounded() ? null : await runChecks(prospect)
+    const found = isFormed() ? null : await runChecks(prospect)
     routesThen = found?.routes ?? routesThen
     setProblems(found?.problems ?? [])
     reportProblems()
@@ -114,7 +121,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     setProblems([...own.filter((problem) => !isRangeOverlap(problem)), ...found])
     reportProblems()
   }
-  const beforeBootstrap = (): readonly HostProblem[] => (isFounded() ? [] : own)
+  const beforeBootstrap = (): readonly HostProblem[] => (isFormed() ? [] : own)
 
   const reportFor = (peer: NodeId): NeighbourReport => {
     const { self, cluster } = status()
@@ -137,8 +144,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
     const address = addresses.get(peer)
-    // Probe the peer's UDP port only while WireGuard has not bound it. Probe only peers on the LAN, because a port
-    // behind NAT is unreachable until the mesh has punched a hole.
+    // The firewall probe expects "port unreachable" from the peer's WireGuard port, so it works only while that port is
+    // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
     const tried = (path: NeighbourPath, arrives: boolean): void =>
       neighbours.tried(peer, path, arrives, performance.now())
@@ -178,7 +185,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
-      // Repeat the checks only if they found a problem, because test-binding a port could disturb its real user.
+      // Rerun this machine's preflight checks only if they found a problem last time. The checks briefly bind ports,
+      // which could make a service that is just starting fail.
       if (own.length > 0) await recheck()
       await checkNewRoutes()
       const peers = network.connected()
@@ -216,7 +224,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const report = await readReport(stream)
           recordReport(from, report)
           await sendReport(stream, reportFor(from))
-          // Probe the sender in return, because once this machine is ready it no longer starts routine probes itself.
+          // Test our connectivity to the peer that sent this preflight report. A machine stops its periodic probes once
+          // it is ready, so it would otherwise never test the path to a peer that joins later.
           await probePaths(from, report)
         }
         answer().catch((error: unknown) =>

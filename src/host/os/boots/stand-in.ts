@@ -34,9 +34,9 @@ export function readStandIn(root: string): StandIn | null {
   const commandLine = read('proc/cmdline').toString()
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null
-  const { assessment, fault } = layoutOf(KAIROS_PATHS)
+  const { assessment, bootError } = layoutOf(KAIROS_PATHS)
   const fell = fallbackTriggerOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
-  const detail = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
+  const detail = printable(read(slot === 'passive' ? bootError : ERROR_IN_RECOVERY).toString())
   const why =
     fell === undefined ? null : `${CAUSES[fell]}${detail === '' || fell !== 'boots' ? '' : ` (${detail})`}`
   if (slot === 'passive') return why === null ? null : inPassive(why)
@@ -54,7 +54,7 @@ const printable = (text: string): string =>
 const inPassive = (why: string): StandIn => ({
   code: 'boot.passive',
   message: `this machine runs its previous system, because the current system ${why}`,
-  hint: '`muster upgrade` with the same or a newer image reinstalls the system; `muster run --drain -- reboot` on this machine retries the current system unchanged',
+  hint: 'to reinstall the system, run `muster upgrade` with the same or a newer image. To retry booting it, run `muster run --drain -- reboot` on this machine',
 })
 
 interface Partition {
@@ -91,15 +91,15 @@ function inRecovery(why: string | null, partitions: readonly Partition[]): Stand
 function hintOf(hasFallen: boolean, partitions: readonly Partition[]): string {
   const reinstall = 'replace the disk, and install the machine again'
   if (partitions.some(({ state }) => state === 'missing'))
-    return `log in, and look for errors of the disk in \`dmesg\`; then \`reboot\`, or ${reinstall}`
+    return `log in, and look for disk errors in \`dmesg\`; then \`reboot\`, or ${reinstall}`
   const repairs = partitions
     .filter(({ state }) => state === 'damaged')
     .map(({ device }) => `\`e2fsck ${device}\``)
   if (repairs.length > 0)
-    return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${reinstall}`
+    return `log in, and run ${repairs.join(' and ')}, which asks before it deletes damaged files; then \`reboot\`. If that fails, ${reinstall}`
   const restore = '`muster boot restore`, which reinstalls the system and keeps all data'
   if (partitions.some(({ state }) => state === 'shut'))
-    return `log in: \`muster disk open\` takes the recovery key, and \`e2fsck /dev/mapper/${MAPPED_NAME}\` then checks the data. If the system does not start, run ${restore}`
+    return `log in, unlock the disk with \`muster disk open\` and the recovery key, and check it with \`e2fsck /dev/mapper/${MAPPED_NAME}\`. If the system does not start, run ${restore}`
   return hasFallen
     ? `log in, and run ${restore}; then \`reboot\``
     : `\`reboot\` starts the system; if it does not start, first run ${restore}`

@@ -25,7 +25,7 @@ export function diskPlaces(root: string) {
     tang: join(clear, ENCRYPTED_FOLDER, 'tang'),
     recovery: join(clear, ENCRYPTED_FOLDER, 'recovery.jwk'),
     /**
-     * The file with the LUKS passphrase that the recovery key protects. It is kept because cryptsetup needs an existing
+     * The file that stores the disk's LUKS passphrase. muster keeps the passphrase because cryptsetup needs an existing
      * passphrase to add another key.
      */
     passphrase: join(root, 'usr/local/.disk-passphrase'),

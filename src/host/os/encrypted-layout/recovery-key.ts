@@ -5,7 +5,7 @@
 import { createECDH, hash, randomBytes } from 'node:crypto'
 import { EncryptionError } from './errors.ts'
 
-/** Modhex, as in systemd's recovery keys: most keyboard layouts have these letters on the same keys. */
+/** The alphabet of recovery keys: modhex, as in systemd. Most keyboard layouts have these letters on the same keys. */
 const LETTERS = 'cbdefghijklnrtuv'
 const SECRET_LETTERS = 32
 const CHECK_LETTERS = 8

@@ -113,7 +113,8 @@ export class BootcTool implements SlotTool {
     const { booted, next } = await this.facts()
     if (from !== null && next.slot === from) return
     const { staged, rollbackQueued } = await this.#status()
-    // `bootc rollback` toggles the boot order. If the order is already right, only discard the staged image.
+    // `bootc rollback` swaps the boot order of the two installed deployments. If the rollback target already comes
+    // first, a swap would select the wrong deployment, so only the staged image is discarded.
     const isOrderRight = (rollbackQueued === true) === (booted !== from)
     if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
     else if (staged !== null) await this.#dropStaged()

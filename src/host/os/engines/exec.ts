@@ -24,7 +24,7 @@ const statusSchema = z.object({
         digest: text.nullable(),
         version: text.nullable(),
         state: z.enum(['good', 'trial', 'bad', 'empty', 'unknown']),
-        /** The path of the slot's content, which a later download is allowed to reuse. */
+        /** The path of the image in this slot. muster may read it to avoid downloading the same data again. */
         content: z.string().startsWith('/').max(4_096).optional(),
       }),
     )
@@ -125,7 +125,7 @@ function refusal(program: string, command: string, ended: ProgramResult): SlotEr
   if (ended.exitCode === LATER) {
     return new SlotError(
       'MUSTER_E_SLOT_LATER',
-      `${program} cannot run \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'it does not say why'}`,
+      `${program} cannot run \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'no reason given'}`,
       'muster retries automatically',
     )
   }

@@ -82,7 +82,7 @@ export class FlatcarTool implements SlotTool {
     if (/^Error: update failed$/m.test(ended.stderr)) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `update_engine did not write Flatcar ${to}`,
+        `update_engine failed to install Flatcar ${to}`,
         '`journalctl -u update-engine` on that machine shows the cause',
       )
     }
@@ -125,7 +125,8 @@ export class FlatcarTool implements SlotTool {
     }
     await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])
     if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
-    // Without this reset, update_engine accepts no further update until the next reboot.
+    // If the cancelled update has not booted yet, clear update_engine's "reboot needed" status. Otherwise update_engine
+    // accepts no further update until the next reboot.
     if (previous === booted) await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
   }
 
@@ -136,14 +137,14 @@ export class FlatcarTool implements SlotTool {
     if (exitCode !== 0) return
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
-      'Flatcar’s update operator reboots this machine as soon as an update is written, without waiting for its rollout step',
+      'Flatcar’s update operator would reboot this machine as soon as an update is installed, before muster allows the reboot',
       'remove the update operator from the cluster: `muster status` on the leader shows the command',
     )
   }
 
   /**
-   * Returns options that select two free ports, using the same test as flatcar-update, which exits if a port is in use.
-   * Returns no options if the default ports are free, because early releases do not support these options.
+   * Returns the flags that make flatcar-update listen on two free ports, because it exits if a port is in use. Returns
+   * no flags if the default ports are free, because old Flatcar releases do not support these flags.
    */
   async #ports(): Promise<string[]> {
     const taken = await runOrThrow(this.#shell, 'ss', ['-tan'])

@@ -38,7 +38,7 @@ export class K3osTool implements SlotTool {
     if (ref === null || !/^v[\w.+-]+$/.test(ref)) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'k3os needs the name of a release',
+        'k3os requires a release name for an upgrade',
         'for example: v0.21.5-k3s2r1',
       )
     }
@@ -58,7 +58,7 @@ export class K3osTool implements SlotTool {
     if (next === ref) return ref
     throw new SlotError(
       'MUSTER_E_SLOT_ADAPTER',
-      `k3os upgrade succeeded, but ${next ?? 'nothing'} would boot next, not ${ref}`,
+      `k3os upgrade reported success, but the next boot is set to ${next ?? 'nothing'} instead of ${ref}`,
       'check whether /k3os has free space; the running system is unchanged',
     )
   }
@@ -68,7 +68,7 @@ export class K3osTool implements SlotTool {
     if (next === slot) return
     throw new SlotError(
       'MUSTER_E_SLOT_NOT_STAGED',
-      `${next ?? 'nothing'} would boot next, not ${slot}`,
+      `the next boot is set to ${next ?? 'nothing'} instead of the staged version ${slot}`,
       'another program changed the default boot entry after staging: stage the image again',
     )
   }
@@ -81,7 +81,10 @@ export class K3osTool implements SlotTool {
     return null
   }
 
-  /** Restores the previous version. The kernel is switched first, because it works with both root file systems. */
+  /**
+   * Switches the kernel and then the root file system back to the previous version. An interruption between the two
+   * steps leaves a bootable machine, because the previous kernel also works with the new root file system.
+   */
   async rollback({ from }: ArmedSlot): Promise<void> {
     if (from === null || (await this.#link(`${ROOT}/current`)) === from) return
     await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM])

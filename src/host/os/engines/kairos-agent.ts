@@ -16,12 +16,12 @@ const MODES: Readonly<Record<string, string>> = {
   passive_boot: 'passive',
   recovery_boot: 'recovery',
 }
-/** The name of the marker that records that an upgrade replaced the active image during the current boot. */
+/** The name of a marker file that exists if an upgrade has replaced the active image since the last boot. */
 const STAGED = 'kairos-staged'
 const EFI = '/efi'
 const IMAGES = `${EFI}/EFI/kairos`
 const ENTRIES = `${EFI}/loader/entries`
-/** Matches the boot entries passive.conf and passive+3.conf (systemd-boot 256), but not command line variants. */
+/** Matches the boot entry passive.conf, with or without a boot counter (passive+3.conf in systemd-boot 256). */
 const PASSIVE = 'passive[.+]*'
 
 export class KairosAgentTool implements SlotTool {
@@ -43,8 +43,8 @@ export class KairosAgentTool implements SlotTool {
     const mode = MODES[(await this.#agent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#agent('state', 'get', 'kairos.version')).trim() || null
     const staged = await this.#shell.noted(STAGED)
-    // Once an upgrade is staged, the running image is in the passive slot, although kairos-agent still reports
-    // `active`.
+    // Staging an upgrade moves the running image from the active slot to the passive slot. kairos-agent keeps reporting
+    // `active` as the booted slot, so correct its answer.
     const booted = staged !== null && mode === 'active' ? 'passive' : mode
     const slots = ['active', 'passive', 'recovery'].map((slot) => ({
       slot,
@@ -74,7 +74,7 @@ export class KairosAgentTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         'cannot stage a second OS image before a reboot, because kairos-agent would overwrite the fallback copy of the running OS',
-        'reboot this machine to allow staging again, but only while the other servers are healthy; the reboot keeps the current OS version',
+        'check that the other servers are healthy, then reboot this machine, which keeps its current OS version and allows staging again',
       )
     }
     await this.#rejectAutoReboot()
@@ -139,9 +139,10 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /**
-   * Preserves the working passive image by copying it over the failed active image, because kairos-agent's upgrade
-   * overwrites the passive image with the active image. Also makes the passive slot the boot default in the meantime,
-   * and removes the boot counters from the active boot entries, so that the passive entries do not inherit them.
+   * Copies the working passive image over the failed active image before an upgrade. kairos-agent's upgrade moves the
+   * active image to the passive slot, which would otherwise destroy the only working image. During the copy, the
+   * passive slot is the boot default. The boot counters of the active entries are removed, because the upgrade would
+   * carry them over to the passive entries.
    */
   async #keepPassive(): Promise<void> {
     await this.#run('bootctl', 'set-default', PASSIVE)

@@ -127,8 +127,8 @@ export async function deploymentOf(
 }
 
 /**
- * Appends the current commit to REMOTE:BRANCH, so that every machine of a rollout gets the same one. Fetches
- * only the commit object.
+ * Resolves REMOTE:BRANCH to REMOTE:BRANCH@COMMIT, so that every machine in a rollout installs the same commit. Only the
+ * commit's metadata is fetched.
  */
 export async function pinBranch(shell: Shell, refspec: string): Promise<string> {
   const [remote = '', branch] = refspec.split(':')

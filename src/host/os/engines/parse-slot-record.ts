@@ -11,7 +11,7 @@ export function parseSlotRecord<T>(path: string, text: string, schema: z.ZodType
     throw new SlotError(
       'MUSTER_E_SLOT_LAYOUT',
       `${path} cannot be read: ${errorText(error)}`,
-      'move the file away: the next upgrade recreates it, and until then the OS versions in the slots are unknown',
+      'move the file away, and the next upgrade will recreate it. Until then, muster cannot show which OS version each slot holds',
       { cause: error },
     )
   }

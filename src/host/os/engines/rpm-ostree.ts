@@ -107,7 +107,8 @@ export class RpmOstreeTool implements SlotTool {
   async rollback({ slot, from }: ArmedSlot): Promise<void> {
     const { booted, next } = await this.facts()
     if (next.slot === from || (from === null && next.slot !== slot)) return
-    // If the new deployment has not booted yet, discard it. `rollback` would go back one deployment too far.
+    // If the old deployment is still running, just discard the pending new deployment. `rpm-ostree rollback` would
+    // select the deployment before the running one.
     if (booted === from) await runOrThrow(this.#shell, 'rpm-ostree', ['cleanup', '--pending'])
     else await this.#run('rollback')
   }
@@ -165,6 +166,6 @@ export async function deploymentFailure(
 export const changed = (tool: string, slot: string, next: string | null): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_NOT_STAGED',
-    `${tool} would boot ${next ?? 'nothing'} next, not ${slot}`,
+    `the next boot in ${tool} is set to ${next ?? 'nothing'} instead of the staged deployment ${slot}`,
     'another program changed the default boot entry after staging, perhaps the system’s own updates: disable automatic updates, and stage the image again',
   )

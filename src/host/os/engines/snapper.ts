@@ -34,7 +34,10 @@ const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
 const sumOf = (parts: readonly string[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
 const STATE = '/var/lib/misc/health-check.state'
-/** Records the default snapshot as working, so that health-checker never returns to a snapshot that muster rejected. */
+/**
+ * A shell script that records the default btrfs snapshot as the last working snapshot in the state file of openSUSE's
+ * health-checker. Otherwise health-checker could later roll back to a snapshot that muster has rejected.
+ */
 const MARK_WORKING = `
 [ -e "$0" ] || exit 0
 set -- $(btrfs subvolume get-default /)
@@ -105,7 +108,7 @@ export class SnapperTool implements SlotTool {
     const indexes: string[] = []
     for (const { alias } of asked) {
       const index = await this.#shell.read(`${INDEX_CACHE}/${alias}/repodata/repomd.xml`)
-      // The fingerprint must cover every zypper repository, so it is unknown if a repomd.xml is not cached.
+      // Without the cached index (repomd.xml) of every zypper repository, the repositories cannot be fingerprinted.
       if (index === null) return null
       indexes.push(index)
     }
@@ -124,8 +127,9 @@ export class SnapperTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // If health-checker is installed, assume that it caused the fallback. Its state file cannot confirm that, because
-    // with systemd-boot, version 1.13 empties the file after the next healthy boot.
+    // If openSUSE's health-checker is installed (`confirmsItself`), assume that it caused the return to the old
+    // snapshot. Its state file cannot confirm this, because version 1.13 with systemd-boot empties the file after the
+    // next healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {

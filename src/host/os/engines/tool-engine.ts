@@ -39,7 +39,10 @@ const recordSchema = z.strictObject({
       own: name.nullable(),
       from: name.nullable(),
       bootId: name,
-      /** Whether the tool has set the slot to boot next. From then on, booting another slot counts as a fallback. */
+      /**
+       * Whether the update tool has selected the new slot for the next boot. If it has, and another slot boots, muster
+       * concludes that the new image failed.
+       */
       isSet: z.boolean(),
     })
     .nullable(),
@@ -53,7 +56,9 @@ const recordSchema = z.strictObject({
       reason: z.string().max(1_024).nullable(),
     })
     .nullable(),
-  /** A rollback that muster requested during the boot `bootId`, and that the update tool may not have performed yet. */
+  /**
+   * A pending rollback that the update tool may not have performed yet, with the boot ID at the time of the request.
+   */
   leaving: z
     .strictObject({ bootId: name, reason: z.string().max(1_024) })
     .nullable()
@@ -161,7 +166,8 @@ export class ToolEngine implements SlotEngine {
       await this.#write({ ...record, staged: { slot: there.slot, own: there.digest, digest: target.digest } })
       return
     }
-    // Staging may overwrite the previous image, so the last confirmed upgrade can no longer be rolled back.
+    // Forget the last successful upgrade, so that it can no longer be rolled back. Staging the new image may overwrite
+    // the slot to which that rollback would return.
     const ended = record.ended?.how === 'confirmed' ? null : record.ended
     const begun = { ...record, staged: null, ended }
     await this.#write(begun)
@@ -171,7 +177,7 @@ export class ToolEngine implements SlotEngine {
     if (written === undefined || slot === after.booted) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'which it does not list' : 'which is the running one'}`,
+        `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'but does not list that slot' : 'but that slot holds the running system'}`,
         'check the status output of the OS update tool; the running system is unchanged',
       )
     }
@@ -192,7 +198,8 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // If the trial boot failed, schedule it again even for the same attempt number, because a retry keeps the number.
+    // Do nothing if this upgrade attempt's trial boot is already scheduled. If that boot has happened and failed
+    // (`isFallen`), this call is a retry with the same attempt number, and must schedule the boot again.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -258,8 +265,9 @@ export class ToolEngine implements SlotEngine {
       }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Ask the update tool why the boot failed only if the slot was set to boot, because tools also mark a slot as bad
-    // while writing it. Always ask a tool that reboots by itself, because the reboot may come before `isSet` is saved.
+    // Ask the update tool why the new slot failed only if the slot was selected for booting (`isSet`). Otherwise a
+    // partly written slot, which is also marked as bad, would look like a failed boot. If selecting the slot reboots
+    // the machine (`armReboots`), assume that it was selected, because the reboot can prevent saving `isSet`.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }

@@ -12,7 +12,7 @@ export function refuseOnTrial(trial: Trial): void {
   if (trial?.isBooted !== true) return
   throw new SlotError(
     'MUSTER_E_SLOT_TRIAL',
-    `the running system is still in the trial boot of an upgrade (attempt ${trial.attempt}), so its fallback slot must not be overwritten`,
+    `cannot stage an image during the trial boot of another upgrade (attempt ${trial.attempt}), because that would overwrite the fallback slot`,
     'wait until that upgrade is confirmed or rolled back',
   )
 }

@@ -8,7 +8,10 @@ import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts
 export interface GuardedCommandDrain {
   /** Drains the machine for a cluster-wide command (`muster run --all`). @throws DrainError */
   drain(over: AbortSignal): Promise<void>
-  /** Starts a drain for a local `muster run` and returns its state. The CLI polls while the answer is `later`. */
+  /**
+   * Starts draining the node for a local `muster run`, without waiting. Returns the answer `later` until the drain has
+   * finished, which makes the CLI ask again.
+   */
   ask(attempt: number): CommandAnswer
   stop(): Promise<void>
 }
@@ -17,7 +20,7 @@ export interface GuardedCommandDrainOptions {
   /** The path of a marker file that tells a restarted daemon that the machine still needs to be uncordoned. */
   readonly mark: string
   readonly drainer: NodeDrainer
-  /** Returns the number that identifies the disruption lock that this machine holds for `muster run`, or null. */
+  /** Returns the ID of this machine's disruption lock for `muster run`, or null if the machine holds no such lock. */
   heldLock(): number | null
   readonly pollMs?: number
 }
@@ -65,7 +68,10 @@ export function startGuardedCommandDrain({
     drain,
     ask(attempt) {
       if (heldLock() !== attempt)
-        return no(`this node does not hold disruption lock ${attempt}`, 'request a new lock')
+        return no(
+          `cannot drain this node, because it does not hold disruption lock ${attempt}`,
+          'repeat the `muster run` command to request a new lock',
+        )
       if (local?.attempt === attempt) return local.answer
       local?.over.abort()
       const own = { attempt, over: new AbortController(), answer: DRAINING }

@@ -14,7 +14,7 @@ export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
     kind: z.literal('run'),
     /** The command line, or null if an older muster release ran the command without recording it. */
     command: z.string().max(LINE_MAX).nullable(),
-    /** Null if the command is still running or was interrupted. */
+    /** The command's exit code, or null if the command is still running or was interrupted. */
     exitCode: z.number().int().nullable(),
     /** The time since the command last printed output, or since it started if it printed nothing. */
     ageMs: z.number().min(0),

@@ -32,7 +32,7 @@ export interface GuardedCommandRunnerOptions {
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
-  /** Throws if the machine would not come back up after a reboot. Not needed after `drain`, which checks the same. */
+  /** Throws if the machine could not start again after a reboot. `drain` includes this check. */
   beforeReboot?(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
@@ -76,7 +76,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     if (options.takesSignedOnly) {
       options.onVerdict(
         attempt,
-        'os.keys is set on this machine, so it refuses commands from `muster run --all`',
+        'this machine requires signed updates (os.keys), so it refuses commands from `muster run --all`',
       )
       return null
     }
@@ -105,7 +105,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
       return await startGatedProcess(
         ['/bin/sh', '-c', SAVE_EXIT_CODE, pathOf(attempt, 'code'), ...words],
         ['ignore', output, output],
-        // Keeps dpkg from asking questions that nobody can answer.
+        // DEBIAN_FRONTEND disables dpkg's interactive prompts, because the command has no terminal.
         {
           cwd: '/',
           detached: true,

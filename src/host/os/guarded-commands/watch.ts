@@ -50,7 +50,8 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
     },
     ended: (process, code) => {
       codes.set(process, code)
-      // If the exit was already reported without an exit code, report it again with the code.
+      // The exit code can arrive after muster has already reported that the process exited. In that case, watch the
+      // process once more, so that its exit is reported again with the code.
       if (watched === process || isProcessAlive(process, root)) return
       watched = process
       void poll(process)
@@ -70,8 +71,8 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
   const asking = { timeoutMs: QUERY_TIMEOUT_MS } as const
-  // Ask logind first. `reboot` returns once logind has the request, but logind passes it to systemd only after programs
-  // release their inhibitor locks, which can take half a minute or more.
+  // Ask logind whether a shutdown is pending, because systemd may not know yet. logind holds back a reboot request
+  // until programs release their inhibitor locks, which can take half a minute or more.
   const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
   // Check the output, because the exit code is non-zero for every state except `running`. If systemctl times out,

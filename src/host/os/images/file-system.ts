@@ -14,7 +14,7 @@ const OVERHEAD = 1.06
 const SPARE_BYTES = 16 * MIB
 const SPARE_INODES = 1_024
 const INODE_BYTES = 256
-/** An explicit feature list, because mke2fs.conf may enable features that GRUB or older tools do not support. */
+/** The ext features of the image. The defaults in mke2fs.conf may include features that GRUB or older tools lack. */
 const FEATURES = 'none,ext_attr,resize_inode,dir_index,filetype,sparse_super,large_file'
 
 interface TreeSize {
@@ -59,7 +59,7 @@ export async function checkRoom(directory: string, needed: number): Promise<void
   if (free >= needed) return
   throw new SlotError(
     'MUSTER_E_SLOT_SPACE',
-    `${directory} has ${inMebibytes(free)} free, the image needs ${inMebibytes(needed)}`,
+    `${directory} has ${inMebibytes(free)} free, but the image needs ${inMebibytes(needed)}`,
     'free some space on that file system; the slots are unchanged',
   )
 }

@@ -36,7 +36,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
   if (found !== arch) {
     const hint = 'build the image for this machine’s architecture; the slots are unchanged'
     throw found === null
-      ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL} of the image is not a Linux kernel`, hint)
+      ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL} in the image is not a Linux kernel`, hint)
       : new SlotError(
           'MUSTER_E_SLOT_ARCHITECTURE',
           `the image’s kernel is for ${found}, but this machine is ${arch}`,

@@ -34,7 +34,7 @@ export interface LayerPlan {
   readonly remove: readonly string[]
   /** The directories whose content from lower layers must be deleted (opaque whiteouts). */
   readonly empty: readonly string[]
-  /** Maps each lower-layer symlink that this layer writes through to its target directory. */
+  /** The symlinks from lower layers that occur in this layer's paths, mapped to their target directories. */
   readonly through: ReadonlyMap<string, string>
 }
 
@@ -229,7 +229,7 @@ async function untar(
   if (/No space left on device/.test(result.stderr)) {
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${tree} has too little free space for the image’s files`,
+      `${tree} does not have enough free space to extract the image`,
       'free some space on that file system; the slots are unchanged',
     )
   }

@@ -102,7 +102,7 @@ function verifyDigest(
   if (candidates.length === 0) {
     throw refused(
       `was made with the key ${signature.keyId}, which this machine does not trust`,
-      `sign the image with one of ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
+      `sign the image with one of the trusted keys ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
     )
   }
   const global = Buffer.concat([signature.signature, Buffer.from(signature.trustedComment)])
@@ -135,7 +135,7 @@ function base64(text: string, length: number): Buffer | null {
   return bytes.length === length && bytes.toString('base64') === text ? bytes : null
 }
 
-/** The key's ID is little-endian in the file. */
+/** Formats a minisign key ID as hex. Key and signature files store the ID in little-endian byte order. */
 const keyId = (bytes: Buffer): string =>
   Buffer.from(bytes.subarray(2, 2 + ID_BYTES))
     .reverse()

@@ -223,7 +223,7 @@ async function rootOf(
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
       `the manifest of ${blobs.name} has digest ${digest}, not ${wanted.digest}`,
-      'the tag points to another image now, or the digest is not that of the manifest; the slots are unchanged',
+      'check that the digest is the image’s manifest digest, and that the tag has not moved to another image; the slots are unchanged',
     )
   }
   const signed = join(work, 'manifest')

@@ -67,7 +67,7 @@ export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise
     const message = `${point} could not be grown to the end of its disk: ${errorText(error)}`
     log('warn', 'disk.not-grown', { message })
     const hint =
-      'install what is missing into the image (sfdisk, partx, resize2fs), or look at `dmesg` for errors of that disk; muster tries again when it starts'
+      'check that the image includes sfdisk, partx and resize2fs, and check `dmesg` for disk errors; muster retries at its next start'
     return [{ code: 'disk.not-grown', severity: 'warning', message, hint }]
   }
 }
@@ -86,7 +86,7 @@ async function growPartition(partition: Partition, point: string): Promise<numbe
   await run('partx', ['--update', '--nr', number, disk])
   // Verify the size, because partx exits with 0 even if it skips an entry that it considers invalid.
   if (partitionAt(point)?.bytes !== entry.bytes)
-    throw new Error(`the kernel did not take the new size of ${partition.device}`)
+    throw new Error(`the kernel did not apply the new size of ${partition.device}`)
   return entry.bytes
 }
 
@@ -97,7 +97,7 @@ const tableSchema = z.object({
   }),
 })
 
-/** Returns the partition's GPT entry, or null unless it is the last entry and starts where the kernel says. */
+/** Returns the partition's GPT entry. Null if the entry is not the last, or its offset differs from the kernel's. */
 async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
   // Some sfdisk versions print a warning before the JSON if the disk is larger than its partition table says.
   const text = (await run('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')
@@ -111,7 +111,7 @@ async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promi
 function partitionAt(point: string): Partition | null {
   const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
-  // Find the device by its major and minor number, because a second disk may have the label that the mount uses.
+  // Identify the device by its major and minor number, because two disks may have the same file system label.
   const own = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
   const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
   if (!isPartition(own)) return null
@@ -153,5 +153,5 @@ async function run(program: string, args: readonly string[], input?: string): Pr
     timeoutMs: TOOL_MS,
   })
   if (ok) return stdout
-  throw new Error(errno === 'ENOENT' ? `there is no ${program}` : why.replaceAll('\n', ' ').slice(-300))
+  throw new Error(errno === 'ENOENT' ? `${program} is not installed` : why.replaceAll('\n', ' ').slice(-300))
 }

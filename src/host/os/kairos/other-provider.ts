@@ -45,6 +45,6 @@ const isForKairos = (blocks: CloudConfig): boolean =>
   blocks.p2p !== undefined || distributionIn(blocks) !== null
 
 export const otherProviderProblem = (path: string): { readonly message: string; readonly hint: string } => ({
-  message: `muster does not start beside another provider of Kairos (/${path}), which would form another cluster from the same cloud-config`,
+  message: `muster cannot start while another provider of Kairos (/${path}) is installed, because that provider would form a second cluster from the same cloud-config`,
   hint: 'use a *core* image, or remove that file when you build the image',
 })

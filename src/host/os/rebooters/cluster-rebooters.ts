@@ -1,4 +1,4 @@
-/** Finds operators in Kubernetes that reboot machines, such as kured, without regard to muster's quorum. */
+/** Finds Kubernetes operators, such as kured, that reboot machines without checking that the cluster keeps quorum. */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
@@ -10,7 +10,7 @@ import type { RebootingProgram } from './rebooters.ts'
 const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
   'operator.kairos.io': {
     unit: 'the Kairos operator',
-    does: 'upgrades and reboots machines for each NodeOpUpgrade, all at once unless that says otherwise',
+    does: 'upgrades and reboots machines for each NodeOpUpgrade, all at once by default',
     off: 'kubectl delete -n operator-system deployment operator-kairos-operator; kubectl delete crd nodeops.operator.kairos.io nodeopupgrades.operator.kairos.io',
   },
   'upgrade.cattle.io': {
@@ -21,8 +21,8 @@ const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
 }
 
 const BY_IMAGE: Readonly<Record<string, string>> = {
-  kured: 'reboots machines that ask for it',
-  'flatcar-linux-update-operator': 'reboots machines as soon as an update of Flatcar is written',
+  kured: 'reboots machines that are marked as needing a reboot',
+  'flatcar-linux-update-operator': 'reboots machines as soon as a Flatcar update is installed',
 }
 /** Matches `muster run` and its alias. kured is safe with this reboot command, which takes the disruption lock. */
 const BY_MUSTER = /\bmuster (?:act )?run\b/
@@ -73,7 +73,7 @@ export interface ClusterRebooters {
   stop(): Promise<void>
 }
 
-/** How often to check for leadership, which determines how soon a new leader scans the cluster. */
+/** How often this server checks whether it is the leader. Only the leader scans for reboot operators such as kured. */
 const POLL_MS = 10_000
 /** The interval between scans of the cluster, because a reboot operator can be installed at any time. */
 const RESCAN_MS = 10 * 60_000

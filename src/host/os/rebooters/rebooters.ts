@@ -37,7 +37,7 @@ const REBOOT_WHEN_STAGED: readonly Rebooter[] = [
     // locksmithd's configuration need not be checked, because the service exits if REBOOT_STRATEGY=off is set
     // (locksmith: locksmithctl/daemon.go).
     unit: 'locksmithd.service',
-    does: 'reboots as soon as an update of Flatcar is written',
+    does: 'reboots as soon as a Flatcar update is installed',
     off: mask('locksmithd.service'),
   },
   {
@@ -52,12 +52,12 @@ const REBOOTERS: readonly Rebooter[] = [
   ...REBOOT_WHEN_STAGED,
   {
     unit: 'transactional-update.timer',
-    does: 'updates this system every day, then has it rebooted',
+    does: 'updates this system every day, then requests a reboot',
     off: mask('transactional-update.timer'),
   },
   {
     unit: 'rebootmgr.service',
-    does: 'reboots in its own maintenance window when anything asks for it',
+    does: 'reboots in its own maintenance window when any program requests a reboot',
     // Mask the unit, because `rebootmgrctl set-strategy off` lasts only until a reboot (rebootmgr: rebootmgrctl.1).
     off: mask('rebootmgr.service'),
     isHarmless: async (shell) => {
@@ -107,7 +107,7 @@ const REBOOTERS: readonly Rebooter[] = [
   },
   {
     unit: 'apt-daily-upgrade.timer',
-    does: 'reboots after updates that ask for it (unattended-upgrades)',
+    does: 'reboots after updates that require a reboot (unattended-upgrades)',
     off: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
     isHarmless: async (shell) =>
       !(await prints(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
@@ -236,8 +236,8 @@ function problemOf(
   const run = (found: readonly RebootingProgram[]): string =>
     `run ${found.map(({ off }) => `\`${off}\``).join(' and ')}`
   const tried = isAllowed
-    ? ': muster tried, and its log says what failed'
-    : '; or set os.only_muster_reboots: true, and muster does it'
+    ? ': muster tried this automatically and failed; see its log'
+    : '; or set os.only_muster_reboots: true to have muster do this automatically'
   const hints = [own.length === 0 ? [] : `${run(own)}${tried}`, others.length === 0 ? [] : run(others)].flat()
   const whose = own.length === 0 ? 'the cluster’s machines' : 'this machine'
   return {

@@ -22,7 +22,7 @@ export interface CarriedConfig {
   /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */
   admit(system: string): void
   /** Returns the cloud-config error that must fail the running image's trial boot, or null. */
-  fault(): string | null
+  check(): string | null
   keep(): void
   undo(): void
 }
@@ -30,7 +30,10 @@ export interface CarriedConfig {
 export interface RolloutStepActionsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
-  /** Whether pods cannot start or be reached on the running system. */
+  /**
+   * Returns whether pods on this machine were already failing to start or unreachable before the rollout step. If so,
+   * an OS rollback proceeds even if the drain times out.
+   */
   readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
@@ -63,16 +66,16 @@ export class RolloutStepActions {
     if (step.kind === 'wait') return
     const { engine, log } = this.#options
     const status = await engine.status()
-    await this.#record.look(status)
-    const { turn } = this.#record
+    await this.#record.observe(status)
+    const { state } = this.#record
     switch (step.kind) {
       case 'rest':
         await this.#withdraw()
         if (isLeftArmed(await engine.status(), engine.declares))
           throw new SlotError(
             'MUSTER_E_SLOT_LATER',
-            'the image of a cancelled rollout step is still set to boot next, and only another reboot can undo that on this system',
-            'do not reboot this machine, or reinstall the previous image with `muster upgrade`',
+            'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
+            'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
           )
         this.#keepCarried(status)
         await this.#recovery.renew()
@@ -83,15 +86,15 @@ export class RolloutStepActions {
         if (target !== null) await this.#stage(number, target, ordered)
         return
       case 'drain':
-        if (isOnTrial(turn) || hasFailed(turn, step.attempt)) return
-        if (drainedFor(turn, status, engine.declares) === step.attempt) return
-        if (turn.kind === 'up' && turn.attempt === step.attempt && turn.bootId !== status.bootId)
+        if (isOnTrial(state) || hasFailed(state, step.attempt)) return
+        if (drainedFor(state, status, engine.declares) === step.attempt) return
+        if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId)
           await this.#refuse(step.attempt, target === null ? SAME_AGAIN : NOT_BOOTED)
         else if (target === null) await this.#prepareRollback(step.attempt, status, ordered)
         else await this.#prepare(number, step.attempt, target, status, ordered)
         return
       case 'refuse':
-        if (isOnTrial(turn)) return
+        if (isOnTrial(state)) return
         await this.#disarm()
         await this.#refuse(step.attempt, step.reason)
         return
@@ -100,9 +103,9 @@ export class RolloutStepActions {
         return
       case 'confirm':
         // There is nothing to confirm if the trial boot of this upgrade attempt has already succeeded or failed.
-        if (turn.kind !== 'trial' || turn.attempt !== step.attempt) return
+        if (state.kind !== 'trial' || state.attempt !== step.attempt) return
         await engine.confirm(step.attempt)
-        await this.#record.move(turn, { kind: 'up', attempt: step.attempt, bootId: null, undoes: null })
+        await this.#record.move(state, { kind: 'up', attempt: step.attempt, bootId: null, undoes: null })
         log('info', 'slots.confirmed', { attempt: step.attempt })
         return
       case 'disown':
@@ -115,9 +118,7 @@ export class RolloutStepActions {
     }
   }
 
-  /**
-   * Saves the cloud-config embedded in the running image, once the image has passed its trial boot and is the default.
-   */
+  /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */
   #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
     if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }
@@ -156,11 +157,12 @@ export class RolloutStepActions {
     const { image } = this.#record
     if (image?.number !== number)
       throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
-    // Install the image before the drain, so that the node does not sit drained during a long download. The exception
-    // is a system on which undoing the installation would need a reboot.
+    // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
+    // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
+    // reboot (`rollbackReboots`), drain first, because the drain may fail.
     const isEarly = stageArms && !rollbackReboots
     if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
-    // Drain before the remaining boot loader changes, so that a failed drain leaves the current image as the default.
+    // Drain before the steps below select the new image for the next boot, so that a failed drain skips them.
     if (!(await this.#drain(attempt, ordered))) return
     if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
@@ -258,19 +260,20 @@ export class RolloutStepActions {
   /** Cancels a pending trial boot, so that an unplanned reboot does not start the new image. */
   async #disarm(): Promise<void> {
     const { engine, log } = this.#options
-    const { turn } = this.#record
-    if (isOnTrial(turn)) return
+    const { state } = this.#record
+    if (isOnTrial(state)) return
     const status = await engine.status()
-    const attempt = armedIn(turn, status, engine.declares)
+    const attempt = armedIn(state, status, engine.declares)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
-      await this.#record.move(turn, { kind: 'withdrawn', attempt })
+      await this.#record.move(state, { kind: 'withdrawn', attempt })
       if (status.trial !== null) await engine.rollback(attempt, 'the rollout step ended before the reboot')
       log('info', 'slots.disarmed', { attempt })
-    } else if (turn.kind === 'staging' || turn.kind === 'ready')
-      await this.#record.move(turn, withdrawn(turn))
-    // Do not record the rollout step as cancelled, because the reboot was already requested and may still happen.
-    else if (turn.kind === 'down') await this.#record.move(turn, { ...turn, kind: 'up' })
+    } else if (state.kind === 'staging' || state.kind === 'ready')
+      await this.#record.move(state, withdrawn(state))
+    // In the state `down`, muster has already requested the reboot, which may still happen. Record the rollout step as
+    // finished (`up`) instead of cancelled.
+    else if (state.kind === 'down') await this.#record.move(state, { ...state, kind: 'up' })
   }
 
   async #refuse(attempt: number, reason: string): Promise<void> {
@@ -280,15 +283,15 @@ export class RolloutStepActions {
 
   async #reboot(attempt: number, status: SlotStatus): Promise<void> {
     const { engine } = this.#options
-    const { turn, image } = this.#record
-    if (turn.kind !== 'ready' && turn.kind !== 'down') return
-    if (drainedFor(turn, status, engine.declares) !== attempt) return
-    if (turn.kind === 'ready') await this.#record.move(turn, { ...turn, kind: 'down' })
+    const { state, image } = this.#record
+    if (state.kind !== 'ready' && state.kind !== 'down') return
+    if (drainedFor(state, status, engine.declares) !== attempt) return
+    if (state.kind === 'ready') await this.#record.move(state, { ...state, kind: 'down' })
     const { armReboots, rollbackReboots } = engine.declares
-    if (turn.undoes === null) {
+    if (state.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
       await this.#rebooter.order(attempt, armReboots)
-    } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? turn.undoes)))
+    } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? state.undoes)))
       await this.#rebooter.order(attempt, rollbackReboots)
   }
 
@@ -298,27 +301,27 @@ export class RolloutStepActions {
    */
   async #failTrial(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
     const { engine, log } = this.#options
-    const { turn } = this.#record
-    if (turn.kind === 'leaving') return turn.attempt === attempt
-    if (turn.kind !== 'trial' || turn.attempt !== attempt) return false
+    const { state } = this.#record
+    if (state.kind === 'leaving') return state.attempt === attempt
+    if (state.kind !== 'trial' || state.attempt !== attempt) return false
     log('warn', 'slots.giving-up', { attempt, reason })
-    await this.#record.move(turn, { kind: 'leaving', attempt, bootId, isOrdered: turn.isOrdered })
+    await this.#record.move(state, { kind: 'leaving', attempt, bootId, isOrdered: state.isOrdered })
     await engine.rollback(attempt, reason)
     return true
   }
 
   #offTrial(): OffTrial {
-    const { turn } = this.#record
-    if (isOnTrial(turn))
+    const { state } = this.#record
+    if (isOnTrial(state))
       throw new RangeError(
-        `OS upgrade attempt ${turn.attempt} is still in its trial boot: no other rollout step can begin`,
+        `OS upgrade attempt ${state.attempt} is still in its trial boot: no other rollout step can begin`,
       )
-    return turn
+    return state
   }
 }
 
 const SAME_AGAIN = 'rebooted to roll back, but booted the same system again'
 const NOT_BOOTED = 'was told to reboot into the image, but booted its previous system'
 
-const hasFailed = (turn: RolloutStepState, attempt: number): boolean =>
-  (turn.kind === 'refused' || turn.kind === 'fallen') && turn.attempt === attempt
+const hasFailed = (state: RolloutStepState, attempt: number): boolean =>
+  (state.kind === 'refused' || state.kind === 'fallen') && state.attempt === attempt

@@ -29,13 +29,14 @@ export class DiskReserve {
     if (isWanted === this.#isKept) return
     this.#isKept = isWanted
     if (!isWanted) await this.#free()
-    // Reserve the space only before the reboot, because a new image that is already running may need all free space.
+    // Create the file that reserves disk space only before the reboot into the new image. Once that image is running,
+    // creating the file could use up the last free space.
     else if (trial?.isBooted === false) await this.#take().catch(() => this.#free())
   }
 
   async #take(): Promise<void> {
     await using file = await open(this.#path, 'w', 0o600)
-    // Write random data, because zeros take no space on a compressing file system.
+    // Fill the reserve file with random data, because zeros would take no space on a compressing file system.
     const chunk = randomBytes(Math.min(this.#bytes, CHUNK_BYTES))
     for (let at = 0; at < this.#bytes; at += chunk.length) await file.write(chunk)
     await file.sync()

@@ -24,26 +24,27 @@ export function stagedIn(
   return staged?.digest === image.digest || trial?.digest === image.digest ? image.number : null
 }
 
-/** Returns the number of the upgrade or rollback attempt for which the machine is drained and may reboot, or null. */
+/** Returns the attempt number of the current upgrade or rollback if the machine is ready to reboot, or else null. */
 export function drainedFor(
-  turn: RolloutStepState,
+  state: RolloutStepState,
   { trial }: SlotStatus,
   { armReboots }: EngineTraits,
 ): number | null {
-  if (turn.kind !== 'ready' && turn.kind !== 'down') return null
-  return turn.undoes !== null || armReboots || trial?.attempt === turn.attempt ? turn.attempt : null
+  if (state.kind !== 'ready' && state.kind !== 'down') return null
+  return state.undoes !== null || armReboots || trial?.attempt === state.attempt ? state.attempt : null
 }
 
-/** Returns the upgrade attempt whose image boots next, if that can be undone without a reboot. */
+/** Returns the attempt number of the scheduled trial boot, provided that it can be cancelled without a reboot. */
 export function armedIn(
-  turn: RolloutStepState,
+  state: RolloutStepState,
   { trial, booted, next }: SlotStatus,
   { rollbackReboots }: EngineTraits,
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
-  // Also check the slot that boots next, because the update tool may have changed it before staging was interrupted.
-  return turn.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? turn.attempt : null
+  // If staging was interrupted, no trial boot is recorded, but the update tool may already have selected the new slot
+  // for the next boot. Treat that selection as a scheduled trial boot too.
+  return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 
 export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | null =>
@@ -51,7 +52,10 @@ export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | n
     ? null
     : (slots.find(({ slot, digest }) => slot !== booted.slot && digest === trial.digest)?.version ?? null)
 
-/** Whether a new image is still set to boot after its rollout step ended. Some systems need a reboot to undo that. */
+/**
+ * Whether a new OS image is still selected for the next boot. This can outlast a cancelled rollout step, because some
+ * update tools cannot undo the selection without a reboot.
+ */
 export const isLeftArmed = (
   { trial, staged, booted }: SlotStatus,
   { stageArms, rollbackReboots }: EngineTraits,

@@ -75,7 +75,8 @@ export async function judgeFailedStart(
   try {
     const engine = await find()
     if (engine === null) return null
-    // Keep the trial boot unconfirmed, because the OS may already have marked this boot as successful.
+    // If a new OS image is on trial, mark it as unconfirmed in the boot loader again. Some systems mark every boot as
+    // successful, which would disable the fallback to the old image.
     await engine.begin()
     const { trial, fallback, booted } = await engine.status()
     const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest
@@ -83,7 +84,7 @@ export async function judgeFailedStart(
     if (!isLeaving && upMs < DEFAULT_POLICY.healthDeadlineMs) {
       await sleep(againMs)
       const minutes = DEFAULT_POLICY.healthDeadlineMs / 60_000
-      const message = `this system is on trial, and has ${minutes} minutes from its boot to become healthy`
+      const message = `the new OS image is on trial, and has ${minutes} minutes from its boot to become healthy`
       return new OnTrialError(message, { cause: error })
     }
     if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)

@@ -34,7 +34,10 @@ export class RebootRequest {
     this.#options = options
   }
 
-  /** @param isOrdered whether the system's update tool has already requested the reboot */
+  /**
+   * Requests a reboot. Later calls repeat the request and throw if the machine has not shut down within the timeout.
+   * @param isOrdered whether the system's update tool has already requested the reboot
+   */
   async order(attempt: number, isOrdered: boolean): Promise<void> {
     const { reboot, log, downMs = SHUTDOWN_TIMEOUT_MS } = this.#options
     const before = this.#last?.attempt === attempt ? this.#last : null

@@ -50,8 +50,8 @@ export async function readRolloutStep(directory: string): Promise<RolloutStepMem
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
   const retried =
     tried === null || tried.again === null ? null : { digest: tried.digest, attempt: tried.again }
-  const turn = decodeState(rollout ?? NONE, tried)
-  return { turn, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
+  const state = decodeState(rollout ?? NONE, tried)
+  return { state, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
 }
 
 async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> {
@@ -63,8 +63,9 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * Saves the state of the rollout step to rollout.json and then to `second-try`. In this order, a power cut between the
- * writes only repeats the step. In the opposite order, a retried trial boot would seem to have rebooted already.
+ * Saves the state of the rollout step to rollout.json, and then to `second-try`, the file that records the retry of a
+ * failed trial boot. A power cut between the writes only repeats the step. In the opposite order, rollout.json could
+ * still record the first try's reboot, and muster would conclude that the retry had already rebooted.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
@@ -75,53 +76,56 @@ export async function writeRolloutStep(directory: string, known: RolloutStepMemo
 type Done = Omit<Rollout, 'staged' | 'isEmpty'>
 const NONE: Done = { emptied: null, rebooted: null, givenUp: null, refused: null, takenBack: null }
 
-const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
+const rolloutOf = ({ state, image, isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NONE,
-  ...encodeState(turn),
+  ...encodeState(state),
 })
 
 /** Converts a rollout step's state to the fields of rollout.json, where a null boot ID means "in an earlier boot". */
-function encodeState(turn: RolloutStepState): Partial<Done> {
-  if (turn.kind === 'idle') return {}
-  const { attempt } = turn
+function encodeState(state: RolloutStepState): Partial<Done> {
+  if (state.kind === 'idle') return {}
+  const { attempt } = state
   const before = { attempt, bootId: null }
-  switch (turn.kind) {
+  switch (state.kind) {
     case 'staging':
-      return { staging: { attempt, bootId: turn.bootId } }
+      return { staging: { attempt, bootId: state.bootId } }
     case 'ready':
     case 'down': {
-      const here = { attempt, bootId: turn.bootId }
-      const emptied = { ...here, isBack: turn.undoes !== null }
-      return { emptied, rebooted: turn.kind === 'down' ? here : null, takenBack: turn.undoes }
+      const here = { attempt, bootId: state.bootId }
+      const emptied = { ...here, isBack: state.undoes !== null }
+      return { emptied, rebooted: state.kind === 'down' ? here : null, takenBack: state.undoes }
     }
     case 'up':
-      return { rebooted: { attempt, bootId: turn.bootId }, takenBack: turn.undoes }
+      return { rebooted: { attempt, bootId: state.bootId }, takenBack: state.undoes }
     case 'trial':
-      return { emptied: { ...before, isBack: false }, rebooted: turn.isOrdered ? before : null }
+      return { emptied: { ...before, isBack: false }, rebooted: state.isOrdered ? before : null }
     case 'leaving':
-      return { givenUp: { attempt, bootId: turn.bootId }, rebooted: turn.isOrdered ? before : null }
+      return { givenUp: { attempt, bootId: state.bootId }, rebooted: state.isOrdered ? before : null }
     case 'fallen':
       return { givenUp: before }
     case 'withdrawn':
       return { takenBack: attempt }
     case 'refused':
-      return { refused: { attempt, reason: turn.reason } }
+      return { refused: { attempt, reason: state.reason } }
     case 'again':
       return {}
   }
 }
 
-/** Returns the new content of the `second-try` file, or null if the file should stay unchanged. */
-function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
-  if (turn.kind === 'again') return { digest: turn.digest, ran: turn.attempt, again: turn.attempt }
-  if (turn.kind !== 'trial' || turn.isCounted) return null
-  const { digest, attempt: ran } = turn
+/** Returns the content of the file that tracks the retry of a failed trial boot, or null if it needs no update. */
+function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
+  if (state.kind === 'again') return { digest: state.digest, ran: state.attempt, again: state.attempt }
+  if (state.kind !== 'trial' || state.isCounted) return null
+  const { digest, attempt: ran } = state
   return { digest, ran, again: retried?.digest === digest ? retried.attempt : null }
 }
 
-/** Reconstructs the state of the rollout step from the stored fields, using the newest attempt in any field. */
+/**
+ * Reconstructs the state of the rollout step from its files. Each stored field names the upgrade attempt that it
+ * belongs to, and the highest attempt number identifies the current attempt.
+ */
 function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
   const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
@@ -136,8 +140,8 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // `takenBack` defaults to 0, because older muster releases write it only at the reboot if the update tool itself
-    // reboots for a rollback.
+    // For a rollback (`isBack`), `takenBack` is the number of the upgrade attempt that is being undone. Use 0 if it is
+    // missing, because older muster releases may not save it until the reboot.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -25,7 +25,7 @@ interface Attempted {
   /** The attempt number, which increases across all rollout steps of this machine. */
   readonly attempt: number
 }
-/** A state that is valid only during the boot with the given ID. */
+/** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */
 interface InBoot extends Attempted {
   readonly bootId: string | null
 }
@@ -45,7 +45,9 @@ export type RolloutStepState =
   | (Attempted & {
       readonly kind: 'trial'
       readonly digest: string
-      /** Whether muster requested the reboot. False if a power cut booted the new image early. */
+      /**
+       * Whether muster requested the reboot into the new image. False after an unplanned reboot, such as a power cut.
+       */
       readonly isOrdered: boolean
       /** Whether the boot loader counts boot attempts, and so retries the image by itself. */
       readonly isCounted: boolean
@@ -63,8 +65,8 @@ export type RolloutStepState =
 /** The states outside a trial boot. Only these states allow staging another image or changing the next boot. */
 export type OffTrial = Exclude<RolloutStepState, { readonly kind: 'trial' | 'leaving' }>
 
-export const isOnTrial = (turn: RolloutStepState): turn is Exclude<RolloutStepState, OffTrial> =>
-  turn.kind === 'trial' || turn.kind === 'leaving'
+export const isOnTrial = (state: RolloutStepState): state is Exclude<RolloutStepState, OffTrial> =>
+  state.kind === 'trial' || state.kind === 'leaving'
 
 interface Before {
   readonly staging: OffTrial['kind']
@@ -78,7 +80,7 @@ interface Before {
 type Reached = Extract<RolloutStepState, { readonly kind: keyof Before }>
 
 export interface RolloutStepMemory {
-  readonly turn: RolloutStepState
+  readonly state: RolloutStepState
   /** The most recently staged image and the number of its rollout. */
   readonly image: { readonly number: number; readonly digest: string } | null
   /** Whether muster has drained this machine and has not uncordoned it yet. */
@@ -88,8 +90,8 @@ export interface RolloutStepMemory {
 }
 
 /**
- * The states that are entered only after they have been flushed to disk, because the next boot relies on them. All
- * other states are entered even if saving fails, so that a bad image that fills the disk can still be rolled back.
+ * A transition to one of these states fails unless the state is saved to disk, because the next boot relies on it.
+ * Other transitions ignore write errors, so that a bad image that fills the disk can still be rolled back.
  */
 const DURABLE_STATES: ReadonlySet<RolloutStepState['kind']> = new Set([
   'staging',
@@ -114,8 +116,8 @@ export class RolloutStepRecord {
     return new RolloutStepRecord(directory, await readRolloutStep(directory), log)
   }
 
-  get turn(): RolloutStepState {
-    return this.#known.turn
+  get state(): RolloutStepState {
+    return this.#known.state
   }
 
   get image(): RolloutStepMemory['image'] {
@@ -135,31 +137,31 @@ export class RolloutStepRecord {
     from: Extract<RolloutStepState, { readonly kind: Before[To['kind']] }>,
     to: To,
   ): Promise<void> {
-    if (from !== this.turn)
-      throw new RangeError(`the rollout step is already ${this.turn.kind}, so it cannot become ${to.kind}`)
+    if (from !== this.state)
+      throw new RangeError(`the rollout step is already ${this.state.kind}, so it cannot become ${to.kind}`)
     await this.#setState(to)
   }
 
-  async look(status: SlotStatus): Promise<void> {
-    const { turn, retried } = this.#known
+  async observe(status: SlotStatus): Promise<void> {
+    const { state, retried } = this.#known
     const { trial, fallback } = status
-    if (trial?.isBooted === true) await this.#setState(onTrial(turn, trial))
-    else if (fallback !== null && isNewFallback(turn, fallback, status.bootId)) {
+    if (trial?.isBooted === true) await this.#setState(onTrial(state, trial))
+    else if (fallback !== null && isNewFallback(state, fallback, status.bootId)) {
       const { attempt, from: digest, reason } = fallback
-      if (retried?.digest === digest || !mayRepeat(turn, fallback))
+      if (retried?.digest === digest || !mayRepeat(state, fallback))
         await this.#setState({ kind: 'fallen', attempt, reason: reasonOf(fallback) })
       else {
         await this.#setState({ kind: 'again', attempt, digest })
         this.#log('warn', 'slots.second-try', { attempt, reason })
       }
-    } else await this.#setState(afterBoot(turn, status.bootId))
+    } else await this.#setState(afterBoot(state, status.bootId))
   }
 
-  async #setState(turn: RolloutStepState): Promise<void> {
-    if (isDeepStrictEqual(turn, this.turn)) return
-    const again = turn.kind === 'again' ? { digest: turn.digest, attempt: turn.attempt } : null
-    const known = { ...this.#known, turn, retried: again ?? this.#known.retried }
-    if (DURABLE_STATES.has(turn.kind)) return await this.#save(known)
+  async #setState(state: RolloutStepState): Promise<void> {
+    if (isDeepStrictEqual(state, this.state)) return
+    const again = state.kind === 'again' ? { digest: state.digest, attempt: state.attempt } : null
+    const known = { ...this.#known, state, retried: again ?? this.#known.retried }
+    if (DURABLE_STATES.has(state.kind)) return await this.#save(known)
     this.#known = known
     await this.#save(known).catch((error: unknown) => {
       this.#log('warn', 'slots.not-noted', { message: errorText(error) })
@@ -174,19 +176,19 @@ export class RolloutStepRecord {
 
 type Trial = NonNullable<SlotStatus['trial']>
 
-function onTrial(turn: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
-  const isSame = turn.kind !== 'idle' && turn.attempt === attempt
-  const wasOrdered = 'isOrdered' in turn ? turn.isOrdered : turn.kind === 'down' || turn.kind === 'up'
+function onTrial(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
+  const isSame = state.kind !== 'idle' && state.attempt === attempt
+  const wasOrdered = 'isOrdered' in state ? state.isOrdered : state.kind === 'down' || state.kind === 'up'
   return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
 }
 
-/** Whether a fallback to the old OS image belongs to the latest rollout step, or to a later step that was not saved. */
-function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
+/** Returns whether a fallback to the old OS image is a new failure, and not left over from an earlier rollout step. */
+function isNewFallback(state: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
   // A rollout step that began in this boot has not rebooted yet, so it cannot have caused the fallback.
-  if ('bootId' in turn && turn.bootId === bootId) return false
-  if (turn.kind === 'idle' || attempt > turn.attempt) return true
-  const isOver = turn.kind === 'again' || turn.kind === 'withdrawn' || turn.kind === 'refused'
-  return attempt === turn.attempt && !isOver
+  if ('bootId' in state && state.bootId === bootId) return false
+  if (state.kind === 'idle' || attempt > state.attempt) return true
+  const isOver = state.kind === 'again' || state.kind === 'withdrawn' || state.kind === 'refused'
+  return attempt === state.attempt && !isOver
 }
 
 /**
@@ -194,11 +196,11 @@ function isNewFallback(turn: RolloutStepState, { attempt }: Fallback, bootId: st
  * cause may have been a power cut, which the boot loader cannot tell from a crash. The retry needs the servers'
  * permission to reboot again.
  */
-function mayRepeat(turn: RolloutStepState, { attempt, reason }: Fallback): boolean {
+function mayRepeat(state: RolloutStepState, { attempt, reason }: Fallback): boolean {
   if (reason === 'unhealthy' || reason === 'unreadable') return false
-  const isSameAttempt = turn.kind !== 'idle' && turn.attempt === attempt
-  if (isSameAttempt && (turn.kind === 'leaving' || turn.kind === 'fallen')) return false
-  return reason === 'never-armed' || (isSameAttempt && turn.kind === 'trial' && !turn.isCounted)
+  const isSameAttempt = state.kind !== 'idle' && state.attempt === attempt
+  if (isSameAttempt && (state.kind === 'leaving' || state.kind === 'fallen')) return false
+  return reason === 'never-armed' || (isSameAttempt && state.kind === 'trial' && !state.isCounted)
 }
 
 /** Formats a fallback reason for display, such as `never armed: the power was cut …`. */
@@ -206,30 +208,30 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
- * Returns the state of a cancelled rollout step. If the step was a rollback, the state refers to the upgrade attempt
- * that was being undone, so that this upgrade is not reported as failed.
+ * Returns the state of a cancelled rollout step. If the step was a rollback, the state names the upgrade attempt that
+ * was being undone. Otherwise, a later boot of the old image would be reported as a failure of that upgrade.
  */
 export const withdrawn = (
-  turn: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
+  state: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
 ): RolloutStepState & { kind: 'withdrawn' } => ({
   kind: 'withdrawn',
-  attempt: ('undoes' in turn ? turn.undoes : null) ?? turn.attempt,
+  attempt: ('undoes' in state ? state.undoes : null) ?? state.attempt,
 })
 
 /** Returns the next state of the rollout step when no trial boot is running and none has just failed. */
-function afterBoot(turn: RolloutStepState, bootId: string | null): RolloutStepState {
-  switch (turn.kind) {
+function afterBoot(state: RolloutStepState, bootId: string | null): RolloutStepState {
+  switch (state.kind) {
     case 'staging':
     case 'ready':
     case 'leaving':
-      return turn.bootId === bootId ? turn : withdrawn(turn)
+      return state.bootId === bootId ? state : withdrawn(state)
     case 'down':
-      return turn.bootId === bootId ? turn : { ...turn, kind: 'up' }
+      return state.bootId === bootId ? state : { ...state, kind: 'up' }
     case 'trial':
-      return { kind: 'up', attempt: turn.attempt, bootId: null, undoes: null }
+      return { kind: 'up', attempt: state.attempt, bootId: null, undoes: null }
     case 'fallen':
-      return withdrawn(turn)
+      return withdrawn(state)
     default:
-      return turn
+      return state
   }
 }

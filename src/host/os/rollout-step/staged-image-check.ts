@@ -1,10 +1,11 @@
 /**
- * Checks that muster will start in a staged image. Without muster, nothing would roll back an unhealthy trial boot.
- * The check assembles the new root on a temporary overlay and runs its muster there. Errors that also occur in the
- * running system are ignored, because an operator may be starting muster manually.
- * Only two configuration errors reject the image: an unknown key, which indicates an older release, and another Kairos
- * provider. Other errors may not apply after the boot: files may appear only then, and a newer release may reject
- * settings for a new cluster that it accepts from an existing member.
+ * Checks that muster will start in a new OS image before the machine boots it. Without muster, nothing would roll back
+ * an unhealthy image. The check assembles the new root on a temporary overlay and runs the image's muster there. A
+ * defect that the running system also has, such as a missing service, is ignored: muster evidently runs despite it.
+ *
+ * Only two configuration errors reject the image: an unknown key, which means that the image has an older muster, and a
+ * conflicting Kairos provider. Other configuration errors can be false alarms. For example, a referenced file may exist
+ * only after the boot, or a setting may be invalid only for forming a new cluster.
  */
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
@@ -93,13 +94,13 @@ type Finding = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' |
 
 const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
   toolless: (tool) =>
-    `it has no ${tool}, which muster needs to recognise it: install that when you build the image`,
-  missing: () => 'it does not contain muster: install that below /usr when you build the image',
+    `it has no ${tool}, which muster needs to identify the running OS: install ${tool} when you build the image`,
+  missing: () => 'it does not contain muster: install muster under /usr when you build the image',
   idle: () => 'nothing in it starts muster: run `systemctl enable muster` when you build the image',
   astray: (program) =>
-    `its service for muster starts ${program}, which does not exist there: install the current muster when you build the image`,
+    `its muster service starts ${program}, which does not exist there: install the current muster when you build the image`,
   refuses: (key) =>
-    `its muster is older, and exits because it does not know ${key}: install a newer one, or first remove that key from the configuration`,
+    `its muster is older, and exits because it does not know ${key}: install a newer muster, or first remove that key from the configuration`,
   older: (level) =>
     `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
   shut: () => 'it cannot unlock an encrypted disk: build it with the current `muster image build`',
@@ -114,7 +115,7 @@ const DETAIL_MAX = 200
 
 export interface StagedImageCheckOptions {
   readonly shell: Shell
-  /** A directory on tmpfs at which the new root is assembled. */
+  /** The mount point, on tmpfs, at which the new OS image's root file system is assembled for the check. */
   readonly point: string
   /** The cluster's format level. */
   readonly level?: number | undefined
@@ -189,7 +190,8 @@ const checkSchema = z.object({
 
 /** Finds fatal errors in the output of `muster config check --json`. The matched text is the same in all releases. */
 function errorsOf(text: string): readonly (readonly [Finding, string])[] {
-  // Ignore output that is not JSON. Any real error will show when muster starts in the trial boot.
+  // If `muster config check` printed no JSON, assume that the configuration is valid. An invalid configuration is still
+  // detected later, when muster starts in the new OS image.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
   const unknown = faults.find(({ message }) => message === 'unknown key')
   const beside = faults.find(({ message }) => message.includes('another provider of Kairos'))

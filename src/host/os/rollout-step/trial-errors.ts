@@ -2,5 +2,6 @@
 export class OnTrialError extends Error {
   override readonly name = 'OnTrialError'
   readonly code = 'MUSTER_E_ON_TRIAL'
-  readonly hint = 'you need not do anything: the previous system boots again by itself'
+  readonly hint =
+    'no action is needed: if the error persists, the machine rolls back to the previous system automatically'
 }

@@ -3,17 +3,21 @@ import { type Command, type CommandAnswer, no } from '../../../core/plan/command
 import type { StatusNode } from '../../../core/status/status.ts'
 import { platformArchitecture } from '../images/oci.ts'
 
-/** @param self this machine's status. The check is skipped if the machine has no OS slots. */
+/**
+ * Returns a refusal if the command is an OS upgrade that has no image for this machine's architecture, or else null.
+ * @param self returns this machine's status. The check is skipped if the machine has no OS slots.
+ */
 export function architectureMismatch(
   command: Command,
-  self: Pick<StatusNode, 'os'> | undefined,
+  self: () => Pick<StatusNode, 'os'> | undefined,
   here = platformArchitecture(),
 ): CommandAnswer | null {
-  if (command.verb !== 'upgrade' || (self?.os.slot ?? null) === null) return null
+  if (command.verb !== 'upgrade') return null
   const { images } = command.target
   if (images.some(({ arch }) => arch === null || arch === here)) return null
+  if ((self()?.os.slot ?? null) === null) return null
   return no(
-    `there is no image for ${here}, which this machine needs, only for ${images.map(({ arch }) => arch).join(', ')}`,
+    `this machine needs an image for ${here}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,
     'specify an image for every architecture in the cluster, all in one command',
   )
 }

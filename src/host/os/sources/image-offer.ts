@@ -93,7 +93,7 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
 const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    `the slots of this machine (${kind}) cannot use an image from ${source}`,
+    `this machine’s OS update mechanism (${kind}) cannot use an image from ${source}`,
     'docs/upgrades.md lists the image sources that each operating system supports',
   )
 
@@ -102,7 +102,7 @@ async function offerBundled(name: string, wanted: OfferRequest, options: OfferOp
   if (found === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
-      `no bundle that was loaded on this machine has the operating system ${name}`,
+      `the OS image ${name} is not in any bundle loaded on this machine`,
       'run the command where you ran `muster bundle load`, or load the bundle here',
     )
   }
@@ -159,7 +159,7 @@ export function validateUpload(
   if (form === 'container' && isBuiltHere)
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
-      'os.keys requires a signature of the file system that machines boot, but the source is a container image',
+      'os.keys requires a signed file system image, but the source is a container image',
       'create the file system image with `muster image make` and `muster image extract`, sign it, and upgrade with that file',
     )
   if (!isSigned)
@@ -186,7 +186,8 @@ async function offerNative(
   }
   const pinned = (await pin?.(ref)) ?? ref
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
-  // Only plain ostree needs the commit in the reference. rpm-ostree receives the commit in the digest field.
+  // Every machine must install the same OSTree commit. With plain ostree, the commit is part of the reference
+  // (`BRANCH@COMMIT`). With rpm-ostree, the reference stays unchanged and the commit is passed as `digest`.
   const spec = kind === 'ostree' ? pinned : ref
   return { version, images: [{ digest, arch: null, size: null, source: `ref:${spec}`, signature: null }] }
 }
@@ -195,7 +196,7 @@ export const unsignable = (source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `os.keys requires a signature, and ${source} cannot be signed, because it has no digest`,
-    'specify an image with its digest; or remove the keys from os.keys, and rely on the OS update tool’s own verification',
+    'specify an image with its digest. Alternatively, remove os.keys to rely on the OS update tool’s own verification',
   )
 
 async function offerReference(
@@ -245,8 +246,8 @@ function checkSigned(
     'MUSTER_E_SLOT_SIGNATURE',
     signature === null
       ? `${name} is not signed, and os.keys requires a signature`
-      : `a signature covers only one image, and ${name} has ${chosen.length}`,
-    `for ${architecture}: \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then pass --arch ${architecture} --signature os.digest.minisig`,
+      : `a signature covers only one image, and ${name} has ${chosen.length} images`,
+    `to sign the ${architecture} image, run \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then pass --arch ${architecture} --signature os.digest.minisig`,
   )
 }
 
@@ -266,7 +267,8 @@ async function unsigned({ source, architectures }: OfferRequest, options: OfferO
       env,
       signal,
       arch: nodeArchitecture(architecture),
-      ensure: () => Promise.reject(new RangeError('an offer is not fetched from peers')),
+      ensure: () =>
+        Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
       ...(backoffMs === undefined ? {} : { backoffMs }),
     },
   )
@@ -293,7 +295,8 @@ async function offerPrepared(
     registries,
     env,
     signal,
-    ensure: () => Promise.reject(new RangeError('an offer is not fetched from peers')),
+    ensure: () =>
+      Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
     ...(backoffMs === undefined ? {} : { backoffMs }),
   }
   const images: ImageOffer['images'] = []

@@ -42,7 +42,7 @@ export function parseSource(text: string): ImageSource {
   }
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
-    `${text} is not an image`,
+    `${text} is not an image source that muster recognises`,
     'use oci:REGISTRY/NAME:TAG, ocifile:PATH, ocidir:PATH, dir:PATH, file:PATH or an https URL; paths must be absolute',
   )
 }

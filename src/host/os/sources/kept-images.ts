@@ -8,7 +8,7 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 
 const OFFERED_MAX = 16
-/** The number of prepared upgrades whose images (gigabytes each) are kept: the latest, and one more for a retry. */
+/** How many recently prepared upgrades keep their images on disk: the latest upgrade, and one more for a retry. */
 const OFFERS_KEPT = 2
 
 const keptSchema = z.strictObject({
@@ -24,7 +24,8 @@ export class KeptImages {
   constructor(path: string, keep: (sha256s: readonly string[]) => void) {
     this.#path = path
     this.#keep = keep
-    // An unreadable list of kept images counts as empty, because a running rollout registers its images again.
+    // If the file that lists the OS images to keep is unreadable, start with an empty list. A rollout in progress adds
+    // its images to the list again.
     this.#kept = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
     this.#notify()
   }

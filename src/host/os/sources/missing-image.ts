@@ -1,8 +1,11 @@
-/** Delays the error that no machine has an image, because the only machine with the image may be rebooting. */
+/** Waits before reporting an OS image as missing, because the only machine that has the image may be rebooting. */
 import type { Progress } from '../../downloads/content.ts'
 import type { FetchProgress } from '../slot-controller.ts'
 
-/** How long to wait before reporting a missing image. This is longer than a reboot, including memory tests. */
+/**
+ * How long to wait before reporting that no machine has an OS image. The only machine with the image may be rebooting,
+ * so the wait is longer than a slow reboot.
+ */
 const GRACE_PERIOD_MS = 10 * 60_000
 
 export interface DelayedProgress extends Disposable {

@@ -2,9 +2,9 @@
 import { SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 
-/** The maximum length of a reference, so that it fits the plan's digest field with a timestamp appended. */
+/** The maximum length of a reference. The reference and a timestamp must fit in the rollout's `digest` field. */
 const LENGTH_MAX = 200
-/** The maximum length of a version, so that it fits the plan's version field with a date appended. */
+/** The maximum length of an OS version. It leaves room to append a date within the rollout's `version` field. */
 const VERSION_MAX = 110
 
 interface NativeForm {
@@ -45,7 +45,7 @@ export function checkNativeReference(kind: SlotKind, ref: string): string {
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     known === undefined
-      ? `the slots of this machine (${kind}) do not support ref:`
+      ? `this machine’s OS update mechanism (${kind}) does not support ref: sources`
       : `${kind} does not support ref:${ref.slice(0, LENGTH_MAX)}`,
     known === undefined
       ? 'specify an image instead, as described in `muster upgrade --help`'
@@ -54,8 +54,8 @@ export function checkNativeReference(kind: SlotKind, ref: string): string {
 }
 
 /**
- * Returns the cluster-wide identifier of a release. A fixed reference is its own identifier, so machines that run it
- * skip the upgrade. A branch is identified by its pinned commit. Other mutable references get a timestamp.
+ * Returns the identifier by which machines tell whether they already run an OS release. It is the reference itself for
+ * a fixed version, the commit for a pinned branch, and the reference plus a timestamp for other mutable references.
  */
 export function nameOfNativeReference(
   kind: SlotKind,

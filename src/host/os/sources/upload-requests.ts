@@ -35,7 +35,10 @@ export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().m
  */
 export const comparedSchema = z.object({
   bytes: z.number().int().min(0),
-  /** The base64 bitmap of missing blocks, or null if the machine has no images to compare with. */
+  /**
+   * A base64 bitmap of the blocks that the client must upload. It is null if the daemon has no installed OS images from
+   * which to reuse blocks.
+   */
   lacks: z.string().nullable(),
 })
 export type Compared = z.infer<typeof comparedSchema>

@@ -23,9 +23,12 @@ import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
-/** The number of uploads to keep, which allows for two attempts with two architectures each. */
+/** How many uploaded files to keep: enough for two upgrades, each with images for two CPU architectures. */
 const UPLOADS_MAX = 4
-/** The disk space needed per byte of container archive, for the archive, layers, extracted tree and final image. */
+/**
+ * The disk space needed to convert a container archive, as a multiple of the archive's size. The archive, its layers,
+ * the extracted files and the resulting image are all on disk at the same time.
+ */
 const CONTAINER_FACTOR = 4
 
 const uploadSchema = z.object({
@@ -53,7 +56,7 @@ export class Uploads {
   readonly #parts: ContentStore
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #open = new Map<string, PartialFile>()
-  /** For each delta upload, the latest chunk whose block IDs were received. */
+  /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
   readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
@@ -134,7 +137,8 @@ export class Uploads {
         await unpacked(packed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null) throw refused('the file size differs from the size that the command declared')
+      if (piece === null)
+        throw refused('the file size differs from the size declared at the start of the upload')
       this.#compared.set(sha256, { offset, piece, index })
       const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
       return { bytes, lacks: piece.lacks.toString('base64') }
@@ -252,7 +256,10 @@ const MAKE_ROOM =
 
 function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the uploaded file')
-  const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
+  const hint =
+    code === 'MUSTER_E_CONTENT_SPACE'
+      ? MAKE_ROOM
+      : 'check the disk of the receiving machine, and its `dmesg` output'
   return new ContentError(code, message, hint, { cause: error })
 }
 

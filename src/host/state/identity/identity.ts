@@ -56,7 +56,7 @@ export async function loadOrCreateIdentity(
   if (bytes === 'too-large') throw damagedIdentity(path, 'it is too large')
   if (bytes !== null) return identityOf(parseDocument(path, bytes))
   if (store.load().kind !== 'fresh')
-    throw damagedIdentity(path, 'it is missing, although the node has a state')
+    throw damagedIdentity(path, 'it is missing, although the node has saved state')
 
   const document = await createDocument()
   try {

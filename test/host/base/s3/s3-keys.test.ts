@@ -72,7 +72,10 @@ describe('of keys that cannot be used a person hears the cause:', () => {
     [`aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
     ['', /lacks aws_access_key_id and aws_secret_access_key$/],
     ['aws_access_key_id = two words\naws_secret_access_key = x', /lacks aws_access_key_id$/],
-    ['[default]\nsso_session = shop\nsso_role_name = admin\n', /says how to get keys, but contains none/],
+    [
+      '[default]\nsso_session = shop\nsso_role_name = admin\n',
+      /configures SSO, .* needs a static access key/,
+    ],
     [Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
   ])('%j', (text, cause) => {
     const path = file(text)

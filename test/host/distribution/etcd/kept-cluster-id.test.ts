@@ -15,7 +15,7 @@ it('a kept cluster ID is a warning until the other servers have joined that rest
   const order = k3sOrder({ epoch: 2, servers: [k3sOrder().self, bob] })
   expect(await keptClusterIdWarning(state, order)).toBeNull()
   await noteKeptClusterId(state, order, 'unknown field')
-  expect((await keptClusterIdWarning(state, order))?.message).toMatch(/\(unknown field\).* data of bob could/)
+  expect((await keptClusterIdWarning(state, order))?.message).toMatch(/\(unknown field\).* data on bob could/)
   expect(await keptClusterIdWarning(state, { ...order, members: [bob] })).toBeNull()
   expect(await keptClusterIdWarning(state, { ...order, epoch: 3 })).toBeNull()
 })

@@ -211,7 +211,7 @@ describe('before anything is started', () => {
     put(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
     await expect(check()).rejects.toMatchObject(code('unreadable-config'))
     put(join(`${paths.config}.d`, 'old.yaml'), '--disable=traefik\n')
-    await expect(check()).rejects.toThrow('it must be a map with a line for each flag')
+    await expect(check()).rejects.toThrow('the file must be a YAML map with one key for each flag')
   })
 
   it('what is missing is told', async () => {
@@ -231,7 +231,9 @@ describe('before anything is started', () => {
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(hint('muster config apply FILE'))
     // In an existing cluster another CIDR would end k3s.
     const founded = k3sOrder({ settings, clusterId: CA_HASH })
-    await expect(check(founded)).rejects.toMatchObject(hint('give the other network another range'))
+    await expect(check(founded)).rejects.toMatchObject(
+      hint('change the address range of the conflicting network'),
+    )
   })
 })
 

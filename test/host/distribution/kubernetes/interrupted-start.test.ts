@@ -212,7 +212,9 @@ it('a system that stands in does not start its older minor version, but the one 
     const machine = cutOff('stand-in', isStandIn)
     machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
     await until('it says why', () =>
-      machine.distribution.facts().problems.some(({ message }) => message.includes('fell back to a system')),
+      machine.distribution
+        .facts()
+        .problems.some(({ message }) => message.includes('fell back to an OS image')),
     )
     return machine
   }

@@ -25,13 +25,13 @@ describe('an agent', () => {
   it('that reaches no server says so, and is no reason to halt a rollout', () => {
     const servers = [member('bob', '10.86.0.2'), member('cy', '10.86.0.3')]
     const order = k3sOrder({ role: 'agent', clusterId: CA_HASH, members: servers, servers })
-    const problemsWith = (silent: readonly string[]) =>
+    const problemsWith = (unreachable: readonly string[]) =>
       readinessProblems(order, {
         isRunning: true,
         observed: NOTHING_OBSERVED,
         told: [],
         hasNode: true,
-        silent,
+        unreachable,
       })
     expect(problemsWith(['bob', 'cy'])).toMatchObject([
       { code: 'k3s.server-unreachable', severity: 'warning', message: expect.stringContaining('10.86.0.3') },
@@ -47,7 +47,7 @@ describe('a server', () => {
     for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
       for (const told of [[], [other]]) {
         const observations = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
-        expect(readinessProblems(order, { ...observations, told, silent: [] })[0]).toMatchObject({
+        expect(readinessProblems(order, { ...observations, told, unreachable: [] })[0]).toMatchObject({
           code: 'datastore.no-space',
           hint: expect.stringContaining('quota-backend-bytes'),
         })

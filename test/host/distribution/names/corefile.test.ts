@@ -66,7 +66,7 @@ describe('CoreDNS', () => {
   it('keeps what a person set for the same domain, because it does not start with two', async () => {
     const maps = { coredns: { Corefile: K3S }, 'coredns-custom': { 'own.server': 'Shop-12.muster {}' } }
     const before = structuredClone(maps)
-    expect(await tell(apiWith(maps))).toContain('leaves them alone')
+    expect(await tell(apiWith(maps))).toContain('does not add the machine names')
     expect(maps).toEqual(before)
   })
 

@@ -46,7 +46,7 @@ const connect = (key: string, peers: readonly string[]) =>
     dht: false,
     isInside: (ip) => ip.startsWith('10.86.'),
     isMember: () => true,
-    rules: { fault: () => null, newest: () => 0 },
+    rules: { validate: () => null, newest: () => 0 },
     onMessage: () => undefined,
     onConnected: () => undefined,
     onDisconnected: () => undefined,

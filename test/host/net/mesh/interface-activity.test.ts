@@ -5,7 +5,7 @@ import { POLL_ACTIVE_MS, POLL_BUSY_MS } from '../../../../src/host/net/mesh/mesh
 /** Until WireGuard's state is due. `sent` and `received` are packets per second. */
 function secondsUntilDue(sent: number, received: number, isDoubted = false): number {
   const pulse = new InterfaceActivity()
-  pulse.looked({ sent: 100, received: 100 }, isDoubted, 0)
+  pulse.recordPoll({ sent: 100, received: 100 }, isDoubted, 0)
   const at = (second: number) => ({ sent: 100 + sent * second, received: 100 + received * second })
   for (let second = 1; second <= 60; second++) if (pulse.isDue(at(second), second * 1_000)) return second
   return Number.POSITIVE_INFINITY

@@ -5,7 +5,7 @@ import {
   afterPunching,
   becameUnresponsive,
   isPunchingDue,
-  isSilent,
+  isUnresponsive,
   nextPathHealth,
   type PathHealth,
 } from '../../../../src/host/net/mesh/path-health.ts'
@@ -36,21 +36,21 @@ describe('a direct path', () => {
   it('is suspect at the second look with data sent and nothing received', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
-    expect(isSilent(peer.look(1_000, 0))).toBe(false)
-    expect(isSilent(peer.look(1_000, 0))).toBe(true)
+    expect(isUnresponsive(peer.look(1_000, 0))).toBe(false)
+    expect(isUnresponsive(peer.look(1_000, 0))).toBe(true)
   })
 
   it('is not suspect for looks within one round trip', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
-    expect(isSilent(peer.look(1_000, 0, false, 30_000))).toBe(false)
-    for (let i = 0; i < 10; i++) expect(isSilent(peer.look(1_000, 0, false, 20))).toBe(false)
+    expect(isUnresponsive(peer.look(1_000, 0, false, 30_000))).toBe(false)
+    for (let i = 0; i < 10; i++) expect(isUnresponsive(peer.look(1_000, 0, false, 20))).toBe(false)
   })
 
   it('is trusted while nothing but keepalives are sent, or the peer answers', () => {
     const peer = watch('direct')
-    for (let i = 0; i < 50; i++) expect(isSilent(peer.look(32, 0))).toBe(false)
-    for (let i = 0; i < 50; i++) expect(isSilent(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
+    for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(32, 0))).toBe(false)
+    for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
   })
 
   it('is soon trusted with a peer that only listens, whose WireGuard answers every ten seconds', () => {

@@ -35,7 +35,7 @@ async function start(command: AgentStart): Promise<Network> {
     mdns: command.mdns,
     dht: true,
     isInside: () => false,
-    rules: { fault: () => null, newest: () => 0 },
+    rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => say({ message: new TextDecoder().decode(bytes), from }),
     onConnected: (peer) => say({ connected: peer, at: Date.now() }),
     onDisconnected: (peer) => say({ disconnected: peer, at: Date.now() }),

@@ -24,7 +24,7 @@ it('others are told when the machine has another name, or its address another in
   const changes = [labels, labels, ['rack-1', 'eth0'], ['rack-1', 'br0']]
   for (const each of changes) {
     labels = each
-    problems.look()
+    problems.refresh()
   }
   await eventually(() => expect([told, renewed]).toEqual([3, 2]))
   problems.stop()

@@ -70,7 +70,7 @@ export function makePeers(): TestPeers {
         dht: false,
         isInside: () => false,
         isMember: () => true,
-        rules: { fault: () => null, newest: () => 0 },
+        rules: { validate: () => null, newest: () => 0 },
         onMessage: (from, message) => received.push({ from, bytes: message }),
         onConnected: () => undefined,
         onDisconnected: () => undefined,

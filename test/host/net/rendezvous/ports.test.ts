@@ -100,9 +100,9 @@ it('a machine asks while a path leads through a rendezvous, and at once when its
   await life
 })
 
-async function ask(witness: PortObserver, key: Uint8Array, house = HOME) {
+async function ask(witness: PortObserver, key: Uint8Array, source = HOME) {
   const [near, far] = await streamPair()
-  const served = witness.serve(far, house).catch((error: Error) => far.abort(error))
+  const served = witness.serve(far, source).catch((error: Error) => far.abort(error))
   const frames = new TypedStream(near, RELAY_CODEC)
   await frames.send(Buffer.from(key).toString('base64'))
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }

@@ -71,10 +71,10 @@ it('a rendezvous keeps its address over a restart', async () => {
 it('doctor’s look at each address tells a DHT from what speaks another protocol', async () => {
   const point = addressOf(await points.open())
   expect(await testRendezvous([point], PROTOCOL)).toMatchObject([
-    { address: point, fault: null, seen: '127.0.0.1', relays: true },
+    { address: point, failure: null, seen: '127.0.0.1', relays: true },
   ])
   const [door] = await testRendezvous([point], '/other/kad/1.0.0')
-  expect(door?.fault).toBe('it does not serve the DHT /other/kad/1.0.0')
+  expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
 it('a machine publishes its addresses in its record alone, because servers forget a visitor’s within minutes', async () => {

@@ -44,7 +44,7 @@ describe('the pause between two visits', () => {
     for (let minute = 0, last = 0; minute < hours * 60; minute++) {
       const now = minute * 60_000
       patience.sees(true, now)
-      patience.stands({ hasMoved: false, callers: [], isSilent: () => false, ...at(minute) }, now)
+      patience.stands({ hasMoved: false, callers: [], isUnreachable: () => false, ...at(minute) }, now)
       if (minute > 0 && now - last < patience.pauseMs(now)) continue
       patience.visited(true, true, now)
       minutes.push(minute)
@@ -57,7 +57,7 @@ describe('the pause between two visits', () => {
     expect(visits(3, () => ({}))).toEqual([0, 60, 120])
     const isGone = (minute: number): Partial<Reachability> => ({
       callers: minute < 10 ? ['a', 'b'] : ['b'],
-      isSilent: (member) => member === 'a' && minute >= 10,
+      isUnreachable: (member) => member === 'a' && minute >= 10,
     })
     expect(visits(2, isGone)).toEqual([0, 11, 71])
     expect(visits(2, (minute) => ({ hasMoved: minute === 20 }))).toEqual([0, 20, 80])
@@ -66,14 +66,14 @@ describe('the pause between two visits', () => {
   it('ends at once for a machine that comes to another network after hours without one', () => {
     const patience = new VisitSchedule()
     for (let i = 0; i < 12; i++) patience.visited(false, true, 0)
-    patience.stands({ hasMoved: true, callers: [], isSilent: () => false }, 0)
+    patience.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
     expect(patience.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 
   it('ends seldom in a cluster where machines come and go all the time', () => {
     const isGoing = (minute: number): Partial<Reachability> => ({
       callers: [`${minute}`],
-      isSilent: (member) => member !== `${minute}`,
+      isUnreachable: (member) => member !== `${minute}`,
     })
     expect(visits(10, isGoing).length).toBeLessThan(10 * 6 + 5)
   })

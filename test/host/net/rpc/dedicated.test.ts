@@ -110,7 +110,7 @@ it('answers no machine that the plan lacks, which is told what else works', asyn
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
   expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
     message: 'agent does not answer',
-    hint: expect.stringContaining('choose the reset in its boot menu'),
+    hint: expect.stringContaining('select the reset entry in its boot menu'),
   })
   expect(heard).toEqual([])
 })

@@ -29,9 +29,9 @@ function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['ab
 it('asks nobody before somebody looks, and then not at each look', async () => {
   const { asked, health } = cluster({})
   expect(asked).toEqual([])
-  await health.look()
+  await health.poll()
   const count = asked.length
-  await health.look()
+  await health.poll()
   expect(asked).toHaveLength(count)
 })
 
@@ -41,11 +41,11 @@ it('shows what is known where machines of an older release cannot answer', async
     [node(2).id]: { health: [{ ...MACHINE, backup: { at } }], apps: [STOCK] },
     [node(3).id]: { health: [{ ...MACHINE, later: 'something new' }] },
   })
-  const { machines, apps, backup } = await health.look()
+  const { machines, apps, backup } = await health.poll()
   expect(machines.map(({ id }) => id)).toEqual([node(2).id, node(3).id])
   expect(apps).toEqual([STOCK])
   expect(backup).toEqual({ at: '2026-01-02T00:04:05.678Z' })
-  expect(await cluster({}).health.look()).toEqual({
+  expect(await cluster({}).health.poll()).toEqual({
     apiVersion: 'muster/v1',
     machines: [],
     apps: null,
@@ -57,10 +57,10 @@ it('forgets what was said of the apps as soon as a machine falls silent', async 
   const apps = [STOCK]
   const remarks = { unanswered: [], risks: ['rack-3 alone runs shop/stock'], volumes: 1 }
   const { health, status } = cluster({ [node(0).id]: { apps, 'app-remarks': [remarks] } })
-  expect(await health.look()).toMatchObject({ apps: [{ ready: 1 }], remarks })
+  expect(await health.poll()).toMatchObject({ apps: [{ ready: 1 }], remarks })
   apps[0] = { ...STOCK, ready: 0 }
   status.nodes = [node(0), node(1), node(2, { alive: false })]
-  expect((await health.look()).apps).toEqual(apps)
+  expect((await health.poll()).apps).toEqual(apps)
 })
 
 it('takes no nonsense from a machine, and tells no backup from none', async () => {
@@ -68,7 +68,7 @@ it('takes no nonsense from a machine, and tells no backup from none', async () =
     [node(0).id]: { health: [{ ...MACHINE, memory: 'much' }] },
     [node(1).id]: { health: [{ ...MACHINE, backup: { at: null } }] },
   })
-  const { machines, backup } = await health.look()
+  const { machines, backup } = await health.poll()
   expect(machines.map(({ id }) => id)).toEqual([node(1).id])
   expect(backup).toEqual({ at: null })
 })

@@ -6,12 +6,12 @@ import { expect, it } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { BootcFake, RpmOstreeFake } from './deployments.ts'
-import { by, type Double, type ToolFake } from './fake.ts'
+import { by, type FakeOs, type ToolFake } from './fake.ts'
 import { KairosAgentFake } from './fakes.ts'
 
 const LAYOUT = '/var/cache/muster/os-'
 
-it.each<[string, () => Double, string]>([
+it.each<[string, () => FakeOs, string]>([
   ['bootc', () => new BootcFake(), `bootc switch --retain --transport oci ${LAYOUT}`],
   ['rpm-ostree', () => new RpmOstreeFake(), `ostree-unverified-image:oci:${LAYOUT}`],
   ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],

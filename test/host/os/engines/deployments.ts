@@ -1,4 +1,4 @@
-/** Doubles of OSTree, rpm-ostree and bootc, by the documentation that their engines name. */
+/** Fakes of OSTree, rpm-ostree and bootc, by the documentation that their engines name. */
 
 import { BootcTool } from '../../../../src/host/os/engines/bootc.ts'
 import { OstreeTool } from '../../../../src/host/os/engines/ostree.ts'
@@ -7,10 +7,10 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, isActive, named, type ToolFake } from './fake.ts'
+import { by, FakeOs, failedWith, isActive, named, type ToolFake } from './fake.ts'
 
 /** All three have a list of deployments, the default first. */
-abstract class Deployments extends Double {
+abstract class Deployments extends FakeOs {
   protected order = [named('v1')]
   protected booted = named('v1')
   protected staged: string | null = null

@@ -1,4 +1,4 @@
-/** What the tools' doubles share: programs are functions, a reboot is a call. */
+/** What the tools' fakes share: programs are functions, a reboot is a call. */
 import { mkdtempSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -18,7 +18,7 @@ export const isActive =
   ([, ...units]) =>
     units.map((unit) => `${active().includes(unit) ? 'active' : 'inactive'}\n`).join('')
 
-export abstract class Double implements TestMachine {
+export abstract class FakeOs implements TestMachine {
   readonly #directory = mkdtempSync(join(SCRATCH, 'muster-tool-'))
   readonly #notes = new Map<string, string>()
   readonly record = join(this.#directory, 'slots.json')

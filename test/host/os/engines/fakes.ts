@@ -1,5 +1,5 @@
 /**
- * One double for each tool, by the documentation that its engine names. Those based on OSTree are in
+ * One fake for each tool, by the documentation that its engine names. Those based on OSTree are in
  * deployments.ts.
  */
 
@@ -14,10 +14,10 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, named, type ToolFake } from './fake.ts'
+import { by, FakeOs, failedWith, named, type ToolFake } from './fake.ts'
 import { PlayedSnapshots, type Snapshots } from './snapshots.ts'
 
-export class RaucFake extends Double {
+export class RaucFake extends FakeOs {
   readonly #slots = [
     { name: 'rootfs.0', bootname: 'A', version: 'v1', status: 'good', installed: '2026-01-01T00:00:00Z' },
     { name: 'rootfs.1', bootname: 'B', version: 'v0', status: 'good', installed: '2025-01-01T00:00:00Z' },
@@ -108,7 +108,7 @@ export class RaucFake extends Double {
   }
 }
 
-export class SnapperFake extends Double {
+export class SnapperFake extends FakeOs {
   readonly #snapshots: Snapshots
   /** By snapshot number. */
   readonly #versions = new Map([[1, 'v1']])
@@ -203,7 +203,7 @@ export class SnapperFake extends Double {
   }
 }
 
-export class SnapFake extends Double {
+export class SnapFake extends FakeOs {
   /** The last one is enabled. */
   #revisions = [1]
   /** The default revision. */
@@ -320,7 +320,7 @@ export class SnapFake extends Double {
 const fileOf = (revision: number | null): string => (revision === null ? '' : `pc-kernel_${revision}.snap`)
 const VERSIONS: readonly string[] = ['', 'v1', 'v2', 'v3', 'dies']
 
-export class KairosAgentFake extends Double {
+export class KairosAgentFake extends FakeOs {
   /** Cloud-config by path. */
   readonly config: Record<string, string> = {}
   #active = 'v1'
@@ -386,7 +386,7 @@ export class KairosAgentFake extends Double {
  * Tools that select a version in the boot loader's configuration or by a symlink. Nothing falls back by
  * itself.
  */
-abstract class Chosen extends Double {
+abstract class Chosen extends FakeOs {
   protected running = 'v1'
   protected chosen = 'v1'
   protected previous: string | null = null
@@ -454,7 +454,7 @@ export class K3osFake extends Chosen {
   }
 }
 
-export class TalosFake extends Double {
+export class TalosFake extends FakeOs {
   readonly #release: string
   #running = 'v1'
   #previous = 'v0'

@@ -46,9 +46,9 @@ async function start(settings: SlotsSettings): Promise<void> {
 it('are asked for again, with the reason told meanwhile, and then get the order that was given', async () => {
   const [program, locked, state] = ['slots', 'locked', 'state'].map((name) => join(directory, name))
   if (program === undefined || locked === undefined || state === undefined) throw new Error('no paths')
-  const double = join(import.meta.dirname, 'exec-fake.ts')
+  const fake = join(import.meta.dirname, 'exec-fake.ts')
   const later = `if [ -e '${locked}' ]; then echo 'the disk is not there yet' >&2; exit 75; fi`
-  writeFileSync(program, `#!/bin/sh\n${later}\nexec '${process.execPath}' '${double}' '${state}' "$@"\n`)
+  writeFileSync(program, `#!/bin/sh\n${later}\nexec '${process.execPath}' '${fake}' '${state}' "$@"\n`)
   chmodSync(program, 0o755)
   writeFileSync(locked, '')
   const slots = { A: { digest: 'one', version: 'v1' }, B: { digest: null, version: 'v0' } }

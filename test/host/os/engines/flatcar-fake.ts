@@ -1,5 +1,5 @@
 /**
- * Double of Flatcar by its sources: update_engine (flatcar-postinst, flatcar-setgoodroot), init
+ * A fake of Flatcar by its sources: update_engine (flatcar-postinst, flatcar-setgoodroot), init
  * (flatcar-update), locksmith. Its disk may be real.
  */
 
@@ -8,12 +8,12 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, isActive, type ToolFake } from './fake.ts'
+import { by, FakeOs, failedWith, isActive, type ToolFake } from './fake.ts'
 import { type Disk, PARTITIONS, PlayedDisk, partitionOn } from './flatcar-disk.ts'
 
 type Label = (typeof PARTITIONS)[number]['label']
 
-export class FlatcarFake extends Double {
+export class FlatcarFake extends FakeOs {
   readonly #disk: Disk
   readonly #versions = new Map<Label, string>([['USR-A', 'v1']])
   #booted: Label = 'USR-A'

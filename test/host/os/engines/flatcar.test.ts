@@ -72,7 +72,7 @@ describe.each(disks)('on %s', (name, make) => {
     machine.isDamaged = true
     const staging = (await machine.engine()).stage(machine.target('v2'))
     await expect(staging).rejects.toMatchObject({
-      message: 'update_engine did not write Flatcar v2',
+      message: 'update_engine failed to install Flatcar v2',
       hint: expect.stringContaining('journalctl -u update-engine'),
     })
     expect(await machine.boot()).toBe('v1')

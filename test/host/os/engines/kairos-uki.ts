@@ -1,5 +1,5 @@
 /**
- * Double of Kairos with UEFI images: what its agent writes to the EFI partition (kairos-agent:
+ * A fake of Kairos with UEFI images: what its agent writes to the EFI partition (kairos-agent:
  * pkg/uki/upgrade.go), and systemd-boot, which selects an entry there and counts failed boots in its name.
  */
 
@@ -8,12 +8,12 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, type ToolFake } from './fake.ts'
+import { by, FakeOs, failedWith, type ToolFake } from './fake.ts'
 
 const ROLES = ['active', 'passive', 'recovery']
 const ENTRY_OF: Readonly<Record<string, string>> = { cos: 'active', fallback: 'passive' }
 
-export class KairosUkiFake extends Double {
+export class KairosUkiFake extends FakeOs {
   /** Cloud-config by path. */
   readonly config: Record<string, string> = {}
   /** Versions of the images. */

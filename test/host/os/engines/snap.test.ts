@@ -23,7 +23,7 @@ async function played(): Promise<Shell> {
   return machine.shell
 }
 
-snapFacts('the double', played)
+snapFacts('the fake', played)
 const unpacked = fileIn(process.env, 'SNAPD_ROOT', constants.R_OK)
 if (unpacked !== null) snapFacts('the snapd of SNAPD_ROOT', async () => realSnap(unpacked))
 else leaveOut('the real snapd', 'SNAPD_ROOT')

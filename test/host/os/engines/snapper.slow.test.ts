@@ -1,6 +1,6 @@
 /**
  * With fake snapshots, and with real ones if the kernel has btrfs, by the installed snapper or
- * SNAPPER_BIN=/path/to/snapper. transactional-update is always a double.
+ * SNAPPER_BIN=/path/to/snapper. transactional-update is always a fake.
  */
 
 import { readFileSync } from 'node:fs'

@@ -412,7 +412,9 @@ describe('from a registry over TLS', () => {
     const by = (password: string) => reaching(registry, { username: 'shop', password: new Secret(password) })
     await prepareImage(source(registry), options(by('right')))
     expect(registry.asked.filter((line) => line.startsWith('/token'))).toHaveLength(1)
-    await expect(prepareImage(source(registry), options(by('wrong')))).rejects.toThrow(/did not give a token/)
+    await expect(prepareImage(source(registry), options(by('wrong')))).rejects.toThrow(
+      /did not return an access token/,
+    )
     const without = prepareImage(source(registry), options(reaching(registry)))
     await expect(without).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
   })

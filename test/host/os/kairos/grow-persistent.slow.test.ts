@@ -1,5 +1,5 @@
 /**
- * On loop devices, with the real kernel, sfdisk and partx. A double stands for resize2fs, because containers
+ * On loop devices, with the real kernel, sfdisk and partx. A fake stands for resize2fs, because containers
  * lack the capability to grow a mounted file system; test/boot/real-kairos.test.ts has the real one.
  */
 import { execFileSync } from 'node:child_process'
@@ -108,7 +108,7 @@ it('says which step failed, and goes on from there at the next start', async () 
   const { grow, sizes, replace, restore } = machine()
   replace('partx', 'exit 0')
   expect(await grow()).toMatchObject([
-    { code: 'disk.not-grown', message: expect.stringContaining('the kernel did not take the new size') },
+    { code: 'disk.not-grown', message: expect.stringContaining('the kernel did not apply the new size') },
   ])
   restore('partx')
   expect(sizes()).toEqual({ table: ALL_MIB, kernel: 256, isResized: false })

@@ -170,7 +170,7 @@ describe('watched', () => {
     expect(ran).toEqual([])
     expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
     expect(problems[0]?.message).toContain(
-      'locksmithd.service reboots as soon as an update of Flatcar is written',
+      'locksmithd.service reboots as soon as a Flatcar update is installed',
     )
     expect(problems[0]?.hint).toContain('`systemctl mask --now locksmithd.service`')
   })

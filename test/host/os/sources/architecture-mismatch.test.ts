@@ -24,12 +24,12 @@ const upgrade = (...arches: (string | null)[]): Command => ({
   },
   dryRun: true,
 })
-const self = (slot: string | null) => ({ os: { slot, version: null, digest: null } })
+const self = (slot: string | null) => () => ({ os: { slot, version: null, digest: null } })
 
 it('an upgrade with images for other machines alone is refused, in a dry run too', () => {
   expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({
     ok: false,
-    message: 'there is no image for amd64, which this machine needs, only for arm64',
+    message: 'this machine needs an image for amd64, but the upgrade has images only for arm64',
   })
 })
 

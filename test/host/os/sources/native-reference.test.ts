@@ -7,7 +7,7 @@ import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
 import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/image-offer.ts'
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from '../engines/deployments.ts'
-import type { Double } from '../engines/fake.ts'
+import type { FakeOs } from '../engines/fake.ts'
 import { K3osFake, KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
 import { FlatcarFake } from '../engines/flatcar-fake.ts'
 import { newSigner } from '../images/signer.ts'
@@ -32,7 +32,7 @@ const SUM = 'a'.repeat(64)
 const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
 
 describe('the tool of', () => {
-  it.each<[SlotKind, string, () => Double, string]>([
+  it.each<[SlotKind, string, () => FakeOs, string]>([
     ['ostree', 'ref:debian:v2', () => new OstreeFake(), 'ostree pull debian v2'],
     ['rpm-ostree', 'ref:fedora:v2', () => new RpmOstreeFake(), 'rpm-ostree rebase --bypass-driver fedora:v2'],
     ['rpm-ostree', 'ref:41.2', () => new RpmOstreeFake(), 'rpm-ostree deploy --bypass-driver 41.2'],
@@ -70,7 +70,7 @@ describe('the tool of', () => {
   })
 
   const pinned = `r.test/os@sha256:${SUM}`
-  it.each<[SlotKind, () => Double, string]>([
+  it.each<[SlotKind, () => FakeOs, string]>([
     ['bootc', () => new BootcFake(), `bootc switch --retain ${pinned}`],
     [
       'rpm-ostree',
@@ -169,8 +169,8 @@ describe('words', () => {
   })
 
   it.each<[SlotKind, string, string, RegExp]>([
-    ['rauc', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(rauc\) do not support ref:/],
-    ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) do not support ref:/],
+    ['rauc', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(rauc\) does not support ref:/],
+    ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) does not support ref:/],
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
   ])('%s refuses %s before anything begins', async (kind, source, code, message) => {

@@ -145,7 +145,7 @@ describe('an image', () => {
   it('for which the slots have no room is refused with the reason, and they are as they were', async () => {
     machine.free = 1024 * 1024
     await stage({})
-    await told({ problem: expect.stringMatching(/has 1 MiB free, the image needs \d+/), staged: null })
+    await told({ problem: expect.stringMatching(/has 1 MiB free, but the image needs \d+/), staged: null })
     // Leftovers of an earlier try go first.
     expect(machine.steps.filter((step) => step !== 'remove')).toEqual([])
   })

@@ -40,7 +40,7 @@ const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, st
   k0s: { server: 'pki/admin.crt', agent: null },
 }
 
-/** Reads the certificate whose expiry represents all of this machine's. Returns null if there is none to monitor. */
+/** Reads the one certificate whose expiry muster monitors on this machine. Returns null if there is none. */
 export async function readCertificate(
   data: string,
   kind: KubernetesKind,

@@ -20,7 +20,10 @@ const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
 /** How long before expiry the restart happens. Operators are warned earlier (expiry.ts), so they can pick a time. */
 const RENEW_BEFORE_MS = 45 * DAY_MS
-/** This close to expiry, a server restarts even if that interrupts the quorum, since expiry would stop all servers. */
+/**
+ * If its certificates expire within this period, a server restarts to renew them even if etcd briefly loses its quorum,
+ * because expired certificates would stop all servers.
+ */
 const URGENT_MS = 30 * DAY_MS
 
 const PROGRAMS = { k3s: K3S, k0s: K0S } as const
@@ -48,13 +51,13 @@ export class CertificateRenewal {
     for (let restMs = Math.random() * HOUR_MS; ; restMs = HOUR_MS) {
       await sleep(restMs, null, { signal, ref: false }).catch(() => undefined)
       if (signal.aborted) return
-      await this.look().catch((error: unknown) =>
+      await this.reconcile().catch((error: unknown) =>
         this.#options.log('warn', 'certificates.not-renewed', { message: String(error) }),
       )
     }
   }
 
-  async look(now = Date.now()): Promise<void> {
+  async reconcile(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = runRestart } = this.#options
     const order = this.#options.order()
     // Without a service manager there is no service to restart: k3s or k0s restarts together with muster.
@@ -98,7 +101,10 @@ export class CertificateRenewal {
   }
 }
 
-/** Runs the restart command. It survives the daemon's exit, so that the service is not left stopped. */
+/**
+ * Runs the command that restarts k3s or k0s, and returns whether it succeeded. The command is not killed if muster
+ * exits, because an interrupted restart could leave the service stopped.
+ */
 async function runRestart([program = '', ...command]: readonly string[]): Promise<boolean> {
   const options = { reject: false, cleanup: false, stdio: 'ignore' } as const
   return (await execa(program, command, options)).exitCode === 0

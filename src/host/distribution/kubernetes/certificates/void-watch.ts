@@ -17,7 +17,7 @@ type Program = Pick<KubernetesOrder, 'kind' | 'role'>
 
 export class InvalidCertificateWatch {
   readonly #data: string
-  /** The certificate, if it was already invalid at the last start and so is no reason for another restart. */
+  /** The certificate that was already invalid when k3s or k0s last started. It does not trigger another restart. */
   #invalidAtStart: string | null = null
   #restartedAt = Number.NEGATIVE_INFINITY
 

@@ -19,7 +19,7 @@ export function findExistingCluster(
   return existingInstallation(program.kind, services, hasData ? server : null)
 }
 
-/** For systemd and OpenRC: the unit file, and the link that exists if the unit is enabled. */
+/** The paths of the service file and of the symlink that enables the service, for systemd and for OpenRC. */
 const UNITS = [
   ['etc/systemd/system/NAME.service', 'etc/systemd/system/multi-user.target.wants/NAME.service'],
   ['etc/init.d/NAME', 'etc/runlevels/default/NAME'],

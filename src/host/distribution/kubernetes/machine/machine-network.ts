@@ -15,9 +15,12 @@ export interface MachineNetwork {
   /** Whether the node's interface is a tunnel such as WireGuard, which does not route pod addresses. */
   readonly isTunnel: boolean
   readonly mtu: number | null
-  /** The machine's IPv4 address on the LAN. It is null if there is none apart from the node's own address. */
+  /** The machine's IPv4 address on the LAN. It is null if there is none, or if it is already the Node's internal IP. */
   readonly lanAddress: string | null
-  /** The node's external IP: `lanAddress`, or null if that is a private address and the servers are at other sites. */
+  /**
+   * The node's external IP, which is normally its LAN address. It is null if the LAN address is private and all other
+   * servers are at other sites.
+   */
   readonly outsideAddress: string | null
   /** The network interface that has `lanAddress`, or else the one that has the node's address. */
   readonly lanInterface: string | null
@@ -25,8 +28,9 @@ export interface MachineNetwork {
 }
 
 /**
- * Reads the local network setup. If all other servers are at other sites (`isAway`), a private LAN address is not used
- * as the node's external IP. A host at those sites may have the same address, and the nodes would capture its traffic.
+ * Reads this machine's addresses and interfaces. `isAway` means that all other servers are on other LANs. A private LAN
+ * address is then not used as the Node's external IP: an unrelated host on those LANs may have the same address, and
+ * Kubernetes would redirect traffic that is meant for that host.
  */
 export function readMachineNetwork(address: string, isAway = false): MachineNetwork {
   const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), isTunnelDevice)

@@ -26,9 +26,9 @@ const K3S_FINALIZERS = ['wrangler.cattle.io/managed-etcd-controller', 'wrangler.
 export class DepartedNodes {
   readonly #delays: RemovalDelays
   readonly #orphans = new OrphanedMembers()
-  /** Node names whose related objects, such as the node password, have been deleted since the Node was last seen. */
+  /** The names of removed nodes whose related objects, such as the node password, have already been deleted. */
   readonly #forgotten = new Set<string>()
-  /** Deleted Nodes that wait for finalizers. */
+  /** The Nodes that have been deleted but still exist, because their finalizers have not finished. */
   readonly #leaving = new Map<string, { readonly since: number; readonly attempts: number }>()
 
   constructor(delays: RemovalDelays) {
@@ -41,7 +41,8 @@ export class DepartedNodes {
     clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Check `order.members` rather than `order.servers`, which lists a departing server until its removal is complete.
+    // Do not clean up a removed machine's name if a current etcd member uses that name. `order.servers` is unsuitable
+    // for this check, because it still lists a removed server until the cleanup is complete.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
     for (const names of [this.#forgotten, this.#leaving])
@@ -79,11 +80,13 @@ export class DepartedNodes {
     if (!wasThere || now - since < this.#delays.removalMs) return false
     this.#leaving.set(name, { since: now, attempts: attempts + 1 })
     const others = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
-    // Touch the Node: k3s runs finalizers only on a change event, which a newly elected controller may have missed.
+    // Update an annotation to make k3s run the Node's finalizers. k3s runs them only when the Node changes, and a newly
+    // elected controller may have missed the deletion.
     if (attempts === 0)
       await api.patchNode(name, { metadata: { annotations: { 'muster.dev/left': `${now}` } } })
-    // Remove stuck finalizers: k3s 1.21.3 was seen to stop running them after a leader change. The etcd member and the
-    // node password are already gone, and a stale CoreDNS hosts entry is harmless.
+    // If the deleted Node still exists, remove k3s' finalizers, which k3s 1.21.3 can stop running after a leader
+    // change. Skipping them is safe. They delete the node's etcd member and password, which are already gone, and its
+    // CoreDNS hosts entry, which is harmless.
     else if (!hasMember && others.length < finalizers.length)
       await api.patchNode(name, { metadata: { finalizers: others, resourceVersion } })
     return false

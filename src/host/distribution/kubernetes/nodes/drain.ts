@@ -5,11 +5,12 @@
  * The kubelet's credentials are sufficient: the Node authorizer and NodeRestriction let a kubelet cordon its own Node,
  * and list and evict its own pods.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../node-drainer.ts'
-import { type KubernetesApi, KubernetesApiError, type KubernetesNode } from '../api.ts'
+import { type KubernetesApi, KubernetesApiError, type KubernetesNode, versionPrecondition } from '../api.ts'
 import type { Distro } from '../distro.ts'
 import { isDrainable } from '../pods.ts'
 import type { Pod } from '../schemas.ts'
@@ -30,7 +31,7 @@ export interface DrainOptions {
 
 /** The delay before retrying a refused eviction, which is the same as in `kubectl drain`. */
 const REFUSED_MS = 5_000
-/** The poll interval for terminating pods. It is short, because a reboot is waiting. */
+/** How often a drain checks whether the evicted pods have terminated. A longer interval would delay the reboot. */
 const LEAVING_MS = 1_000
 /** The minimum time for which a drain keeps trying to reach the API server, even with a drain timeout of 0. */
 const REACH_MS = 60_000
@@ -46,7 +47,7 @@ export function localDrainer(
     if (latest === null)
       throw new KubernetesApiError(
         'MUSTER_E_KUBERNETES_UNREACHABLE',
-        'muster does not know yet what runs on this machine',
+        'muster has not yet determined whether this machine runs Kubernetes',
         null,
       )
     if (latest.kind !== 'k3s' && latest.kind !== 'k0s') return null
@@ -98,7 +99,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
               : await evictAll(api, node.name, refusals)
           })
           if (left === null) {
-            log('info', 'drain.nothing', { why: 'this machine has no Node' })
+            log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })
             return false
           }
           lastError = ''
@@ -121,7 +122,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
       await withNode(async (api, node) => {
         if (!(CORDONED in node.annotations)) return
         await api.patchNode(node.name, {
-          metadata: { annotations: { [CORDONED]: null }, ...versionOf(node) },
+          metadata: { annotations: { [CORDONED]: null }, ...versionPrecondition(node) },
           spec: { unschedulable: null },
         })
         log('info', 'drain.uncordoned', { node: node.name })
@@ -130,14 +131,10 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
   }
 }
 
-/** Returns a precondition that fails the patch if the Node has changed, for example through an operator's cordon. */
-const versionOf = ({ resourceVersion }: KubernetesNode): object =>
-  resourceVersion === null ? {} : { resourceVersion }
-
 async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOptions['log']): Promise<void> {
   if (node.isCordoned) return
   await api.patchNode(node.name, {
-    metadata: { annotations: { [CORDONED]: 'for a reboot' }, ...versionOf(node) },
+    metadata: { annotations: { [CORDONED]: 'for a reboot' }, ...versionPrecondition(node) },
     spec: { unschedulable: true },
   })
   log('info', 'drain.cordoned', { node: node.name })

@@ -22,7 +22,7 @@ export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role
 /** Reduces a taint to `key:Effect`, which Kubernetes requires to be unique on a Node. */
 export const withoutValue = (taint: string): string => taint.replace(/=[^:]*/, '')
 
-/** Whether a kubelet may set the label itself. Most kubernetes.io labels stop it from starting (KEP 279). */
+/** Whether a kubelet may set the label itself. A kubelet refuses to start with most kubernetes.io labels (KEP 279). */
 export function isForKubelet(label: string): boolean {
   const space = /^([^/]+)\//.exec(label)?.[1]
   if (space === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(space)) return true

@@ -2,10 +2,12 @@
  * Reconciles Node labels and taints with the plan's rules, and removes stale external IPs. An annotation records the
  * labels and taints that muster has set, and muster removes only those.
  */
+
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
-import type { KubernetesApi, KubernetesNode } from '../api.ts'
+import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '../api.ts'
+import { nullOnStatus } from '../api-error.ts'
 import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels.ts'
 
 export const GIVEN = 'muster.dev/given'
@@ -20,7 +22,7 @@ const givenSchema = z.object({ labels: z.array(z.string()), taints: z.array(z.st
 export async function syncLabelsAndTaints(
   order: KubernetesOrder,
   nodes: readonly KubernetesNode[],
-  api: KubernetesApi,
+  api: Pick<KubernetesApi, 'patchNode'>,
 ): Promise<string[]> {
   const changed: string[] = []
   for (const node of nodes) {
@@ -29,8 +31,8 @@ export async function syncLabelsAndTaints(
     const role = isServer ? 'server' : 'agent'
     const patch = labelPatch(node, labelsAndTaintsFor(order.settings.rules, node.name, role))
     if (patch === null) continue
-    await api.patchNode(node.name, patch)
-    changed.push(node.name)
+    // A conflict means that the Node has changed since it was read. The next pass reads the Node again.
+    if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changed.push(node.name)
   }
   return changed
 }
@@ -53,18 +55,20 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
     return !given.taints.includes(text) && !replaced.includes(withoutValue(text))
   })
   const added = wanted.taints.filter((text) => !kept.some((taint) => taintText(taint) === text))
-  const isTainted = kept.length === node.taints.length && added.length === 0
+  const hasWantedTaints = kept.length === node.taints.length && added.length === 0
   const isKnown = JSON.stringify(given) === JSON.stringify(now)
   const isMoved = hasFormerAddress(node)
-  if (Object.keys(labels).length === 0 && isTainted && isKnown && !isMoved) return null
+  if (Object.keys(labels).length === 0 && hasWantedTaints && isKnown && !isMoved) return null
   const isEmpty = now.labels.length === 0 && now.taints.length === 0
   const annotations = {
     [GIVEN]: isEmpty ? null : JSON.stringify(now),
     ...(isMoved ? { [EXTERNAL_IP]: null } : {}),
   }
+  if (hasWantedTaints) return { metadata: { labels, annotations } }
+  // A merge patch replaces the whole list of taints. Without the precondition, it could drop a concurrently added taint.
   return {
-    metadata: { labels, annotations },
-    ...(isTainted ? {} : { spec: { taints: [...kept, ...added.flatMap((text) => parseTaint(text) ?? [])] } }),
+    metadata: { labels, annotations, ...versionPrecondition(node) },
+    spec: { taints: [...kept, ...added.flatMap((text) => parseTaint(text) ?? [])] },
   }
 }
 
@@ -74,8 +78,8 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // A missing --node-external-ip is meaningful only if k3s' annotation includes the flags from config.yaml. The
-  // presence of --node-ip proves that, because muster sets it in the same file.
+  // k3s lists its flags in a Node annotation, so a missing --node-external-ip means that no external IP is configured.
+  // Trust that list only if it contains --node-ip, which shows that it includes the flags from muster's config.yaml.
   return (
     EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
   )

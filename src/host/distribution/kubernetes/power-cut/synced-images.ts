@@ -11,7 +11,10 @@ import { fileHeader, type ProgramInfo } from '../program/program-info.ts'
 /** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
 export const syncDropIn = (directory: string): string => join(directory, '00-muster.toml')
 
-/** Writes the drop-in. containerd rejects it if `format` is higher than the version of the importing configuration. */
+/**
+ * Writes the containerd drop-in. `format` is its configuration version, which must not be higher than the version of
+ * containerd's main configuration file.
+ */
 export async function writeSyncDropIn(program: ProgramInfo, directory: string, format: 2 | 3): Promise<void> {
   const text = `${fileHeader(program)}
 version = ${format}

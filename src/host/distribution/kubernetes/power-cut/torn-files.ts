@@ -17,7 +17,10 @@ export async function isBlank(path: string): Promise<boolean> {
   return bytes?.every((byte) => byte === 0) === true
 }
 
-/** Deletes a corrupt file if it is blank. Otherwise it renames the file, so that no data is lost (rule 8). */
+/**
+ * Deletes a corrupt file if it is blank. Otherwise it renames the file, so that no data is lost (rule 8 of
+ * docs/protocol.md).
+ */
 export async function discard(path: string): Promise<void> {
   if (await isBlank(path)) await rm(path)
   else await rename(path, `${path}.torn-${Date.now()}`)

@@ -1,7 +1,8 @@
 /**
- * Tracks an unfinished bootstrap with a flag file, which exists until the datastore is first reported healthy. While
- * the file exists, no other server relies on the datastore, so the bootstrap may start over (rule 4). A file is needed
- * because this machine's copy of the plan may be outdated after a power cut.
+ * Maintains a flag file that exists from the start of a cluster bootstrap until the datastore is first healthy. While
+ * the file exists, no other server relies on the datastore, so the bootstrap may start over (rule 4 of
+ * docs/protocol.md). The plan cannot be used to tell whether the bootstrap finished, because the local copy may be
+ * outdated after a power cut.
  */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'

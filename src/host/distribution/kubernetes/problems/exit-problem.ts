@@ -48,7 +48,8 @@ export function kubernetesExitProblem(
     case 'token-mismatch':
       return tokenMismatch(kind, cluster)
     case 'token-refused':
-      // Do not report the first rejection, because during a token rotation muster alternates the old and new token.
+      // Report a rejected join token only after repeated exits. One rejection is normal during a token rotation, when
+      // muster has to try both the old and the new token.
       return failures < FAILURES_SHOWN ? null : tokenRefused(kind, text)
     case 'node-password':
       return nodePassword(kind, name)
@@ -62,14 +63,15 @@ export function kubernetesExitProblem(
     case 'interface-missing':
       return interfaceMissing(kind, text)
     case 'former-address':
-      // Do not report the first such exit, because muster corrects the Node's outdated IP in time for the next start.
+      // Report an outdated Node IP only after repeated exits, because muster normally corrects it for the next start.
       return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)
     case 'newer-files':
       return newerFiles(kind, text, cluster)
     case 'other-settings':
-      // The first mismatch is not reported, because during a rollout the next start may reach an updated server.
+      // Report that this server's settings differ from the cluster's only after repeated exits. During a rollout, the
+      // next start may connect to a server that already has the new settings, and succeed.
       return failures < FAILURES_SHOWN ? null : otherSettings(kind, text)
     case 'no-space':
       return noSpace(text).problem

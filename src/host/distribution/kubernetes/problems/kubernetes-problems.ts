@@ -15,11 +15,11 @@ import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
 // --- Problems with the binary ---
 
-export const noBinary = (kind: KubernetesKind, looked: readonly string[]): DatastoreError =>
+export const noBinary = (kind: KubernetesKind, searched: readonly string[]): DatastoreError =>
   failure(
     `${kind}.no-binary`,
-    `${kind} is not installed on this machine: it is not at ${looked.join(', ')}`,
-    `put the binary of a ${kind} release there, or on one server, from which the other machines get it`,
+    `${kind} is not installed on this machine: the binary was not found at ${searched.join(', ')}`,
+    `install a ${kind} release binary on this machine, or on one server, which then shares the binary with the other machines`,
   )
 
 export const noArtefact = (
@@ -29,7 +29,7 @@ export const noArtefact = (
 ): DatastoreError =>
   failure(
     `${kind}.no-artefact`,
-    `muster.distribution.download names no ${[kind, version].join(' ').trim()} for ${architecture}, and no server has offered it`,
+    `muster.distribution.download lists no ${[kind, version].join(' ').trim()} for ${architecture}, and no server has offered that binary`,
     `add muster.distribution.download.${architecture} with its checksum, and apply the change with \`muster config apply FILE\``,
   )
 
@@ -49,7 +49,7 @@ export const notFetched = (
     message,
     LOCAL_ERRORS.has(code)
       ? hint
-      : `${hint}; the configuration names the file under ${key}: apply a change with \`muster config apply FILE\``,
+      : `${hint}. To use a different file, change ${key} in the configuration and run \`muster config apply FILE\``,
   ).problem
 
 export const notFromServers = (kind: KubernetesKind, { message, hint }: ContentError): HostProblem =>
@@ -58,8 +58,8 @@ export const notFromServers = (kind: KubernetesKind, { message, hint }: ContentE
 export const notHere = (kind: KubernetesKind, what: string, sha256: string, place: string): DatastoreError =>
   failure(
     `${kind}.not-fetched`,
-    `${what} is not on this machine, and muster does not download it`,
-    `put the file with the SHA-256 ${sha256} here: ${place}`,
+    `${what} is not on this machine, and muster has no way to download the file`,
+    `put the file with the SHA-256 ${sha256} at ${place}`,
   )
 
 export const wrongChecksum = (
@@ -70,8 +70,8 @@ export const wrongChecksum = (
 ): DatastoreError =>
   failure(
     `${kind}.wrong-checksum`,
-    `${path} has the SHA-256 ${found}, but the configuration names ${wanted}, so muster does not use the file`,
-    'compare both with the sha256sum file of the release, then correct muster.distribution.download or replace the file',
+    `${path} has the SHA-256 ${found}, but the configuration expects ${wanted}, so muster does not use the file`,
+    'compare both checksums with the release’s sha256sum file, then correct muster.distribution.download or replace the file',
   )
 
 export const wrongArchitecture = (
@@ -84,11 +84,11 @@ export const wrongArchitecture = (
   failure(
     `${kind}.wrong-architecture`,
     `${path} is built for ${found === 'other' ? 'another architecture' : found}, but this machine is ${own}`,
-    `use the binary for ${own}, which ${kind} releases call ${called}`,
+    `use the binary for ${own}, which is named ${called} in ${kind} releases`,
   )
 
 const replaceHint = (kind: KubernetesKind): string =>
-  `replace it with the binary of a ${kind} release; if it is part of a read-only system, build the image again with that binary, and install it or upgrade to it`
+  `replace the file with a ${kind} release binary. If the file is part of a read-only OS image, rebuild the image with that binary, then reinstall or upgrade the machine`
 
 export const noProgram = (kind: KubernetesKind, path: string): DatastoreError =>
   failure(`${kind}.no-program`, `${path} is not a program`, replaceHint(kind))
@@ -112,7 +112,7 @@ export const wrongVersion = (
   failure(
     `${kind}.wrong-version`,
     `${path} is ${kind} ${found}, but this node must run ${wanted}`,
-    `put ${kind} ${wanted} there, or on one server, from which the other machines get it`,
+    `install ${kind} ${wanted} at that path, or on one server, which then shares the binary with the other machines`,
   )
 
 // --- Problems with the configuration ---
@@ -163,13 +163,13 @@ export const rangesOverlap = (
 
 const dropInHint = (kind: KubernetesKind): string =>
   kind === 'k3s'
-    ? '; if it is not there, look in /etc/rancher/k3s/config.yaml.d on this machine, where a server-only setting can prevent an agent from starting'
+    ? '. If the setting is not in muster’s configuration, look in /etc/rancher/k3s/config.yaml.d on this machine, where a server-only setting can prevent an agent from starting'
     : ''
 
 export const unknownFlag = (kind: KubernetesKind, flag: string): HostProblem =>
   failure(
     `${kind}.unknown-flag`,
-    `${kind} does not know the flag ${flag}`,
+    `${kind} does not recognise the flag ${flag}`,
     `correct muster.distribution.args or .agent.args, and apply the change with \`muster config apply FILE\`${dropInHint(kind)}`,
   ).problem
 
@@ -183,8 +183,8 @@ export const badArgument = (kind: KubernetesKind, output: string): HostProblem =
 export const noEndpoint = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-endpoint`,
-    'the datastore is external, but this machine’s configuration does not say where it is',
-    'set muster.distribution.external_db on every machine: it is secret, so the plan does not contain it',
+    'the cluster uses an external datastore, but this machine’s configuration does not contain the datastore’s URL',
+    'set muster.distribution.external_db on every machine. The URL may contain a password, so muster does not distribute it',
   )
 
 export const hookFailed = (
@@ -212,21 +212,21 @@ export const noAgentSecret = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-agent-secret`,
     'this machine does not have the agent token yet',
-    'servers send the token to every member: this machine must reach at least one of them',
+    'check that this machine can reach at least one server, because the servers distribute the agent token',
   )
 
 export const noAuthority = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-authority`,
     'this machine does not have the cluster’s CA certificate yet, and cannot verify any server without it',
-    'another member provides the certificate: check with `muster status` whether this machine reaches the others',
+    'the certificate is downloaded from another cluster member, so check with `muster status` that this machine can reach the other members',
   )
 
 export const joinTokensFailed = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
     `${kind}.not-invited`,
-    `could not create the tokens with which other machines join: ${output}`,
-    'muster keeps trying; the datastore needs its quorum',
+    `could not create the join tokens for other machines: ${output}`,
+    'muster keeps trying; check that most servers are running, because the datastore needs a quorum',
   )
 
 export const serverUnreachable = (
@@ -251,41 +251,41 @@ export const caMismatch = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.ca-mismatch`,
     `the server has a different certificate authority (CA) from the one that the plan records: ${output}`,
-    `either another ${kind} cluster answers at that address, or somebody replaced the CA; this machine does not join it`,
+    `either another ${kind} cluster answers at that address, or somebody replaced the CA; this machine does not join that server`,
   ).problem
 
 export const wrongCa = (order: KubernetesOrder, found: string, wanted: string): DatastoreError =>
   failure(
     `${order.kind}.ca-mismatch`,
     `${order.kind} on this machine has the certificate authority (CA) ${found.slice(0, 16)}…, but the plan records ${wanted.slice(0, 16)}…`,
-    `its data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers have the correct data, ${howToRejoin(order) ?? RESTORE_HINT}`,
+    `the local data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers have the correct data, ${howToRejoin(order) ?? RESTORE_HINT}`,
   )
 
 export const tokenMismatch = (kind: KubernetesKind, cluster: ServerAndPeers): HostProblem =>
   failure(
     `${kind}.token-mismatch`,
     'the datastore was created with a different server token',
-    `its data belongs to another cluster or token; if nobody needs it here, ${howToRejoin(cluster) ?? RESTORE_HINT}. muster moves that data aside`,
+    `the local data belongs to another cluster or token; if you do not need that data, ${howToRejoin(cluster) ?? RESTORE_HINT}. muster moves that data aside`,
   ).problem
 
 export const tokenRefused = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.token-refused`,
-    `the servers refuse the token of this node: ${output}`,
+    `the servers reject the join token of this node: ${output}`,
     'during a token rotation, this error clears once all servers have the new token: see `muster rollout status`',
   ).problem
 
 export const tokenNotRotated = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
     `${kind}.token-not-rotated`,
-    `could not give the new token to ${kind}: ${output}`,
-    `muster keeps trying, and ${kind} keeps running; its datastore needs its quorum`,
+    `could not rotate the token in ${kind}: ${output}`,
+    `muster keeps trying while ${kind} continues to run; check that most servers are up, because the rotation needs a datastore quorum`,
   )
 
 export const tooOldForBackup = (version: string, releases: string): DatastoreError =>
   failure(
     'k3s.old-release',
-    `the backup was made with a different token, and k3s ${version} cannot replace that with this cluster’s token`,
+    `the backup was made with a different token, and k3s ${version} is too old to switch the restored data to this cluster’s token`,
     `${releases} can replace the token: upgrade the cluster first, then restore`,
   )
 
@@ -307,15 +307,15 @@ export const duplicateName = (kind: KubernetesKind, name: string): HostProblem =
   failure(
     `${kind}.duplicate-name`,
     `the datastore already has a member called ${name}`,
-    'muster removes that member together with its node: run `muster node remove` on a server',
+    'run `muster node remove` on a server to remove the old node with that name, which also removes its datastore member',
   ).problem
 
 export const clockSkew = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.clock`,
-    `a certificate is not valid by this machine’s clock, which says ${new Date().toISOString()}: ${output}`,
+    `a certificate is not valid according to this machine’s clock, which says ${new Date().toISOString()}: ${output}`,
     / is after /.test(output)
-      ? `if the clocks are right, the certificates have expired: ${kind} renews them when it starts, so restart it on one server after another`
+      ? `if the clocks are right, the certificates have expired. To renew the certificates, restart ${kind} on one server at a time`
       : 'set the clocks of this machine and the servers with `timedatectl set-ntp true`; muster keeps trying',
   ).problem
 
@@ -324,7 +324,7 @@ export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
     `${kind}.no-cgroups`,
     `${kind} cannot use this kernel’s cgroups: ${output}`,
     output.includes('cgroup v1')
-      ? 'boot with systemd.unified_cgroup_hierarchy=1, because newer releases need cgroup v2, or set --kubelet-arg=fail-cgroupv1=false under args and agent.args'
+      ? 'boot with systemd.unified_cgroup_hierarchy=1, because newer releases need cgroup v2. To stay on cgroup v1, set --kubelet-arg=fail-cgroupv1=false under args and agent.args'
       : 'enable the cgroup controllers cpuset and memory (on a Raspberry Pi: cgroup_memory=1 cgroup_enable=memory)',
   ).problem
 
@@ -345,7 +345,7 @@ export const interfaceMissing = (kind: KubernetesKind, output: string): HostProb
 export const learnerWaits = (kind: KubernetesKind): HostProblem =>
   failure(
     `${kind}.learner-waits`,
-    'another server is joining the datastore, and only one can at a time',
+    'another server is joining the datastore, and only one server can join at a time',
     'muster keeps trying; a server that does not finish joining is removed from the datastore after a few minutes',
   ).problem
 
@@ -364,7 +364,7 @@ export function bootstrapDataMissing(
       : `if this persists, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
   return failure(
     `${kind}.never-began`,
-    `${before}the datastore on this machine lacks the bootstrap data of ${kind}: ${text}`,
+    `${before}the datastore on this machine lacks the ${kind} bootstrap data: ${text}`,
     `${fix}. ${logsOf(cluster.self.name)} shows the full output`,
   ).problem
 }
@@ -379,15 +379,15 @@ export const newerFiles = (kind: KubernetesKind, output: string, cluster: Server
     : ''
   return failure(
     `${kind}.newer-files`,
-    `${kind} does not start, because files on this machine are newer than the datastore’s and differ from them: ${output}`,
-    `move these files away, so that ${kind} uses the datastore’s: ${files.join(' ')}${keep}. Without a login on that machine, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
+    `${kind} does not start, because local files differ from their copies in the datastore and are newer: ${output}`,
+    `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keep}. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   ).problem
 }
 
 export const otherSettings = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.other-settings`,
-    `${kind} does not start, because its settings differ from the other servers’: ${output}`,
+    `${kind} does not start, because its settings differ from those of the other servers: ${output}`,
     `muster gives all servers the same settings, but ${kind} also reads /etc/rancher/${kind}/config.yaml.d: compare that directory on this machine and the others`,
   ).problem
 
@@ -410,14 +410,14 @@ export const portTaken = (kind: KubernetesKind, address: string, port: number): 
   failure(
     `${kind}.port-taken`,
     `TCP port ${port} on ${address} is taken by another program`,
-    `\`ss -tlnp sport = :${port}\` shows the program; if it belongs to another ${kind} or Kubernetes, remove that first`,
+    `\`ss -tlnp sport = :${port}\` shows the program; if the program belongs to another ${kind} or Kubernetes installation, remove that installation first`,
   )
 
 export const addressMissing = (kind: KubernetesKind, address: string): DatastoreError =>
   failure(
     `${kind}.interface-missing`,
     `this machine does not have the address ${address}, which is its registered address in the cluster`,
-    'the address appears when the mesh interface is up; without the mesh (vpn.mode none), a server’s address must not change',
+    'wait for the mesh interface to come up. If the mesh is disabled (vpn.mode none), restore this IP address, because a server’s address must not change',
   )
 
 export const serviceFailed = (kind: KubernetesKind, what: string, output: string): DatastoreError =>
@@ -430,28 +430,28 @@ export const serviceFailed = (kind: KubernetesKind, what: string, output: string
 export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem => ({
   code: `${kind}.file-aside`,
   severity: 'info',
-  message: `${path} was written before muster was installed, and ${kind} no longer reads it`,
-  hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes it',
+  message: `${path} was written before muster was installed, and ${kind} no longer reads the file`,
+  hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes the file itself',
 })
 
 export const notReady = (kind: KubernetesKind, name: string, what: string): HostProblem => ({
   code: `${kind}.not-ready`,
   severity: 'warning',
   message: `${kind} is running, but ${what}`,
-  hint: `startup can take several minutes on a slow machine; ${logsOf(name)} shows what it waits for`,
+  hint: `startup can take several minutes on a slow machine; ${logsOf(name)} shows what ${kind} is waiting for`,
 })
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.not-a-server`,
     `only a server that runs ${kind} has the administrator’s credentials`,
-    'run this on a server: `muster status` names them',
+    'run this command on a server; `muster status` lists the servers',
   )
 
 export const notServingYet = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.not-serving-yet`,
-    `${kind} has no administrator’s credentials on this machine yet`,
+    `${kind} has no administrator credentials on this machine yet`,
     'run this on a server that `muster status` shows as ready, or retry once this server is ready',
   )
 

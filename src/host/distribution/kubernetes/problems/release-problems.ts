@@ -13,7 +13,7 @@ const inProgress = (message: string): DatastoreError =>
   })
 
 export const seekingProgram = (): DatastoreError =>
-  inProgress('this machine needs k3s, and is asking the other machines which version they have')
+  inProgress('this machine needs k3s, and is asking the other machines which k3s version they have')
 
 export const downloading = (version: string): DatastoreError =>
   inProgress(`this machine is downloading k3s ${version}`)
@@ -21,11 +21,11 @@ export const downloading = (version: string): DatastoreError =>
 export const onlyAgentHas = (name: string, version: string): DatastoreError =>
   failure(
     'k3s.no-binary',
-    `no server has k3s. The agent ${name} has ${version}, so muster downloads no other release, but machines accept binaries only from servers`,
-    `put that binary on one server as /usr/local/bin/k3s, or let muster download it: \`muster config set distribution.version ${version}\``,
+    `no server has k3s. The agent ${name} has ${version}, but machines accept binaries only from servers. muster does not download its default release, because that is a different version`,
+    `copy the agent’s binary to one server as /usr/local/bin/k3s, or let muster download that version with \`muster config set distribution.version ${version}\``,
   )
 
-/** Adds a download error to the problem that made the download necessary, and keeps that problem's code. */
+/** Appends a download error to the original problem, such as a missing k3s binary. The problem code is unchanged. */
 export function downloadFails(
   { problem }: DatastoreError,
   version: string,
@@ -33,17 +33,17 @@ export function downloadFails(
   error: ContentError,
 ): DatastoreError {
   const reason = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
-  const message = `${reason}, and its download fails: ${error.message}`
+  const message = `${reason}, and downloading k3s failed: ${error.message}`
   return new DatastoreError({ ...problem, message, hint: hintOf(error, version, arch) })
 }
 
 function hintOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {
   if (code === 'MUSTER_E_CONTENT_FILE' || code === 'MUSTER_E_CONTENT_SPACE') return hint
-  const byHand = `put the binary ${K3S_FILES[arch]} of release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues by itself`
+  const byHand = `put the binary ${K3S_FILES[arch]} from release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues automatically`
   if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand
   if (code === 'MUSTER_E_CONTENT_CHECKSUM')
-    return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file; or ${byHand}`
+    return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file. Alternatively, ${byHand}`
   if (cause instanceof OriginError && cause.status === 404)
-    return `the download URL has no such release for ${arch}: choose another with \`muster k3s upgrade VERSION\`; or ${byHand}`
-  return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster); or ${byHand}`
+    return `the download URL has no such release for ${arch}: choose another version with \`muster k3s upgrade VERSION\`. Alternatively, ${byHand}`
+  return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster). Alternatively, ${byHand}`
 }

@@ -9,13 +9,13 @@ export const resetFailed = (kind: KubernetesKind, output: string): DatastoreErro
   failure(
     `${kind}.reset-failed`,
     `${RESETS[kind]} failed: ${output.trim().slice(-300) || 'no output'}`,
-    'muster keeps trying; it has kept the old data: see the problem `datastore.moved-aside` in `muster status`',
+    'muster keeps trying, and has kept the old data. The problem `datastore.moved-aside` in `muster status` shows the data’s location',
   )
 
 export const noTokenInBackup = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.reset-failed`,
-    `the backup contains no ${kind} token, so muster did not make it`,
+    `the backup contains no ${kind} token, which means that the backup was not created by muster`,
     'choose another backup: see `muster snapshot list`',
   )
 
@@ -23,19 +23,19 @@ export const snapshotFailed = (kind: KubernetesKind, output: string): DatastoreE
   failure(
     `${kind}.snapshot-failed`,
     `could not save a snapshot of the datastore: ${output.trim().slice(0, 300) || `no output from ${kind}`}`,
-    'a rollout waits for its snapshot, and muster keeps trying; for a backup, run `muster snapshot save` again',
+    'if the snapshot is for a rollout, muster retries automatically. If you were saving a backup, run `muster snapshot save` again',
   )
 
 export const snapshotMissing = (kind: KubernetesKind, name: string, directory: string): DatastoreError =>
   failure(
     `${kind}.snapshot-missing`,
-    `the datastore must return to the snapshot ${name}, but ${directory} does not contain it`,
-    'copy the snapshot there, or cancel with `muster rollout abort`: another server then continues with its own data',
+    `the datastore must be restored from the snapshot ${name}, but ${directory} does not contain that snapshot`,
+    'copy the snapshot into that directory. Alternatively, cancel with `muster rollout abort`, so that the cluster resumes from another server’s data',
   )
 
 export const formerAddress = (kind: KubernetesKind, name: string, output: string): HostProblem =>
   failure(
     `${kind}.former-address`,
-    `${kind} exits because the cluster has a different address for ${name}: ${output}`,
+    `${kind} exits because Kubernetes has recorded a different IP address for ${name}: ${output}`,
     'muster corrects the address as soon as the API responds, and restarts Kubernetes',
   ).problem

@@ -12,13 +12,13 @@ export const tooOld = (
   code: `${kind}.old-release`,
   severity,
   message: `${kind} ${version} ${cannot}`,
-  hint: `${releases} do not have this limitation: upgrade with muster.distribution.version, one minor version at a time`,
+  hint: `${releases} do not have this limitation: upgrade by setting muster.distribution.version, one minor version at a time`,
 })
 
 export const noMirrors = (path: string): HostProblem => ({
   code: 'k3s.no-mirrors',
   severity: 'warning',
-  message: `muster.distribution.registry is enabled, but ${path} lists no mirrors, and k3s shares only images from mirrors`,
+  message: `muster.distribution.registry is enabled, but ${path} lists no mirrors. k3s shares images between machines only for registries that are listed as mirrors`,
   hint: 'add the line `mirrors: {"*": {}}` to that file, or delete the file so that muster generates a new one',
 })
 
@@ -26,7 +26,7 @@ export const noBalancer = (): HostProblem => ({
   code: 'k0s.no-balancer',
   severity: 'info',
   message:
-    'this machine is ARMv7, but the configuration has no k0s binary for ARMv7. Servers of other architectures therefore choose a load balancer that cannot run here, and this machine is disconnected if the server that it joined through goes down',
+    'this machine is ARMv7, but the configuration has no k0s binary for ARMv7, so servers of other architectures select a node-local load balancer that does not run on ARMv7. Without that load balancer, this machine cannot fail over to another server',
   hint: 'specify the binary under muster.distribution.download.arm, and apply the change with `muster config apply FILE`',
 })
 
@@ -34,7 +34,7 @@ export const oldNetwork = (service: string): HostProblem => ({
   code: 'k0s.old-network',
   severity: 'warning',
   message:
-    'k0s still runs with the network settings of an older muster, so pods on different machines may not reach each other',
+    'k0s still runs with the network settings from an older muster release, so pods on different machines may not reach each other',
   hint: rollingRestartHint(service),
 })
 
@@ -46,13 +46,14 @@ export const certificatesExpiring = (
 ): HostProblem => ({
   code: `${kind}.certificates`,
   severity: 'warning',
-  message: `the certificates of ${kind} on this machine ${isOver ? 'expired' : 'expire'} on ${end.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only when it starts`,
+  message: `the ${kind} certificates on this machine ${isOver ? 'expired' : 'expire'} on ${end.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only at startup`,
   hint: `${rollingRestartHint(service)}; if systemd or OpenRC manages the service, muster does this automatically in the last 45 days`,
 })
 
 export const podsCutOff = (service: string): HostProblem => ({
   code: 'k3s.pods-cut-off',
-  // This is only a warning, because an error would halt the settings rollout that restarts k3s and fixes the problem.
+  // A problem with the severity `error` would halt a settings rollout. This problem must not, because the rollout
+  // restarts k3s, which repairs the pod network.
   severity: 'warning',
   message:
     'pods on this machine cannot reach pods on other machines: the pod network was lost when the mesh interface was recreated',

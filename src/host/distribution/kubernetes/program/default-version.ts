@@ -1,6 +1,6 @@
 /**
- * Stores the k3s version that a machine without preinstalled k3s runs if the settings specify no version. Updating
- * muster does not change this default, and rolling back a k3s upgrade returns to it.
+ * Records the default k3s version of a machine that has no preinstalled k3s. The machine runs this version whenever the
+ * settings specify none, such as after a k3s upgrade is rolled back. Updating muster does not change the record.
  */
 import { join } from 'node:path'
 import * as z from 'zod'

@@ -27,7 +27,7 @@ export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promi
 /** The maximum number of servers to ask, leader first. During an upgrade, only some may have the new version. */
 const ASKED_MAX = 7
 
-/** The response is empty if the server lacks the binary. */
+/** The peer RPC that asks a server to share its k3s or k0s binary. The response is empty if it lacks the binary. */
 export const PROGRAM_CALL = peerCall({
   about: 'program',
   request: programRequestSchema,

@@ -25,7 +25,7 @@ interface Refused {
 const VERSION_MS = 60_000
 
 export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Refused> {
-  const release = `use the binary of a ${kind} release`
+  const release = `use an official ${kind} release binary`
   const found = await readProgramFormat(path).catch(() => null)
   const own = ownArchitecture()
   if (found === null) return { message: `cannot read the file ${path}`, hint: release }

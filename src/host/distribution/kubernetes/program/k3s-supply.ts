@@ -20,7 +20,6 @@ import { readStarted } from '../start/last-start.ts'
 import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
 import { type Architecture, ownArchitecture } from './elf.ts'
 import type { ArtefactStore, FetchOptions } from './fetch.ts'
-import { type AskHoldings, type Holder, type Holding, type HoldingRequest, NO_HOLDING } from './holdings.ts'
 import {
   fetchedEarlier,
   fromServers,
@@ -30,11 +29,18 @@ import {
   placeProgram,
 } from './program.ts'
 import { ReleaseDownloads } from './release-downloads.ts'
+import {
+  EMPTY_VERSION_REPORT,
+  type QueryVersions,
+  type VersionQuery,
+  type VersionReport,
+  type VersionResponse,
+} from './version-query.ts'
 
 export interface SupplyOptions {
   readonly source: ReleaseSource
   readonly origin: OriginOptions
-  readonly askHoldings: AskHoldings
+  readonly queryVersions: QueryVersions
   /** Lists the k3s binaries in the offline bundles loaded on this machine, newest first. */
   bundled(): readonly { readonly version: string; readonly arch: string | null; readonly sha256: string }[]
 }
@@ -135,25 +141,25 @@ export class K3sSupply {
   }
 
   /** Answers another machine's query about which k3s version this machine has. */
-  async holding({ arch, version, isStuck }: HoldingRequest): Promise<Holding> {
+  async versionReport({ arch, version, isStuck }: VersionQuery): Promise<VersionReport> {
     const order = this.#order()
     const own = await this.#ownVersion()
     const chose = this.#searches.get(null)?.version ?? this.#found.get(null)?.version ?? null
     const unpinned = this.#unpinnedVersion(order, own)
-    if (version === null) return { ...NO_HOLDING, has: unpinned, chose }
-    if (order?.role !== 'server') return NO_HOLDING
+    if (version === null) return { ...EMPTY_VERSION_REPORT, has: unpinned, chose }
+    if (order?.role !== 'server') return EMPTY_VERSION_REPORT
     const file = { version, arch }
     const named = [order.settings.version, order.prepare.settings.version]
     const bundled = this.#bundledChecksum(file)
     if (arch === ownArchitecture()) {
       const isHere = own === version || named.some((each) => this.#found.get(each)?.version === version)
       const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
-      return { ...NO_HOLDING, has: isHere ? version : null, sha256 }
+      return { ...EMPTY_VERSION_REPORT, has: isHere ? version : null, sha256 }
     }
     // Download on behalf of another machine only if it requests a k3s version that this cluster uses.
     const isOfCluster = [...named, unpinned, chose].includes(version) && k3sVersion(version) !== null
     const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
-    return { ...NO_HOLDING, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
+    return { ...EMPTY_VERSION_REPORT, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
   }
 
   stop(): void {
@@ -172,12 +178,12 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // No default version is recorded, so reuse the k3s version that last ran. That works even if all peers are off.
+    // No default version is recorded, so reuse the k3s version that last ran. This needs no other machine to be up.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const isBootstrapping = order.clusterId === null && order.role === 'server'
     const request = { arch, version: null, isStuck: false }
-    const others = await this.#options.askHoldings(request, isBootstrapping ? 'members' : 'servers', signal)
+    const others = await this.#options.queryVersions(request, isBootstrapping ? 'members' : 'servers', signal)
     const servers = others.filter(({ isServer }) => isServer)
     const unpinned = this.#unpinnedVersion(order, null)
     if (order.clusterId !== null) {
@@ -193,12 +199,13 @@ export class K3sSupply {
   }
 
   /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
-  #testedVersion(others: readonly Holder[], search: Search): string | null {
+  #testedVersion(others: readonly VersionResponse[], search: Search): string | null {
     const { version } = this.#options.source.tested
-    // Refuse to choose if an agent has a different k3s version. The operator probably wants that version, and a wrong
-    // choice may be permanent because k3s cannot be downgraded.
-    for (const { name, holding } of others)
-      if (holding?.has != null && holding.has !== version) throw onlyAgentHas(name, holding.has)
+    // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
+    // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
+    for (const { name, versionReport } of others)
+      if (versionReport?.has != null && versionReport.has !== version)
+        throw onlyAgentHas(name, versionReport.has)
     return search.version !== null || haveAllResponded(others) || hasWaited(search) ? version : null
   }
 
@@ -232,8 +239,8 @@ export class K3sSupply {
     how: FetchOptions,
   ): Promise<InstalledProgram> {
     const { version, arch } = file
-    const isStuck = this.#downloads.peek(file)?.fault != null
-    const servers = await this.#options.askHoldings({ ...file, isStuck }, 'servers', how.signal)
+    const isStuck = this.#downloads.peek(file)?.failure != null
+    const servers = await this.#options.queryVersions({ ...file, isStuck }, 'servers', how.signal)
     const isOnServer = firstReported(servers, 'has') !== null
     const given = isOnServer ? await fromServers({ kind: 'k3s', ...file }, this.#sources, how) : null
     if (given !== null) return given
@@ -250,10 +257,10 @@ export class K3sSupply {
       this.#bundledChecksum(file) ?? firstReported(servers, 'sha256'),
     )
     await Promise.race([download.ended, sleep(ATTEMPT_MS, undefined, { ref: false })])
-    const { path, sha256, fault } = download
+    const { path, sha256, failure } = download
     if (path !== null && sha256 !== null)
       return placeProgram(sha256, async () => path, version, this.#sources)
-    throw fault === null ? downloading(version) : downloadFails(localError, version, arch, fault)
+    throw failure === null ? downloading(version) : downloadFails(localError, version, arch, failure)
   }
 
   #bundledChecksum({ version, arch }: ReleaseFile): string | null {
@@ -270,15 +277,18 @@ export class K3sSupply {
   }
 }
 
-/** Whether a download may fix the problem. A broken binary or a wrong `distribution.bin` is left to the operator. */
+/**
+ * Whether muster may download k3s to fix this problem: k3s has the wrong version, or k3s is missing and the operator
+ * has not configured a path for it (`bin`). A binary that fails to run is left for the operator to fix.
+ */
 export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
   code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
 
-const firstReported = (holders: readonly Holder[], key: keyof Holding): string | null =>
-  holders.map(({ holding }) => holding?.[key] ?? null).find((value) => value !== null) ?? null
+const firstReported = (responses: readonly VersionResponse[], key: keyof VersionReport): string | null =>
+  responses.map(({ versionReport }) => versionReport?.[key] ?? null).find((value) => value !== null) ?? null
 
-const haveAllResponded = (holders: readonly Holder[]): boolean =>
-  holders.every(({ holding }) => holding !== null)
+const haveAllResponded = (responses: readonly VersionResponse[]): boolean =>
+  responses.every(({ versionReport }) => versionReport !== null)
 
 /** Whether the wait for other machines' responses has timed out. The first call starts the timer. */
 function hasWaited(search: Search): boolean {

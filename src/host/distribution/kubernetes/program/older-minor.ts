@@ -19,28 +19,30 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // Skip this downgrade check if the settings are unchanged. An older binary then comes from an OS rollback, which is
-  // checked separately.
+  // Only check for a downgrade that is caused by new settings that specify no version. If the settings are unchanged,
+  // an older binary must come from booting an older OS image, which FallbackGuard handles.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
   const { problem } = failure(
     `${kind}.wrong-version`,
-    `the settings name no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which ran here`,
-    `an older minor version may not read what the newer one wrote. Give all machines ${last.k3s} or later: \`muster ${kind} upgrade ./${kind}\``,
+    `the settings specify no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which this machine ran before`,
+    `an older minor version may be unable to read the newer version’s data. Install ${last.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
   )
   return { program: null, problem }
 }
 
 /**
- * Prevents a downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The machine
- * runs its previous version if it can obtain it, and otherwise does not start Kubernetes.
+ * Prevents a Kubernetes downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The
+ * machine runs the newer version if it can obtain it, and otherwise does not start Kubernetes.
  *
- * The rejected version is recorded in a file. Otherwise, if a later OS upgrade failed and returned to the same old
- * image, that boot would look like an ordinary rollback and the older version would be allowed.
+ * The rollback of a failed OS upgrade may normally downgrade Kubernetes. A version that was rejected once is recorded
+ * in a file, so that it stays rejected even if such a rollback later returns to the same image.
  */
 export class FallbackGuard {
-  /** Whether an older binary was rejected, so that the previously running version must be fetched. */
+  /**
+   * Whether the OS image's k3s or k0s was rejected as a downgrade. muster must then fetch the version that ran last.
+   */
   hasRefused = false
   readonly #kind: KubernetesKind
   readonly #state: string
@@ -53,8 +55,8 @@ export class FallbackGuard {
   }
 
   /**
-   * Decides whether the k3s or k0s binary of the OS image (`own`) may run, and returns null if so. Otherwise returns
-   * the binary that ran before (`ran`), or a problem if that binary is unavailable.
+   * Returns the replacement for the OS image's k3s or k0s binary (`own`), or null if that binary may run. The
+   * replacement is the binary that ran before (`ran`). If it is unavailable, the result contains a problem.
    */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own
@@ -68,8 +70,8 @@ export class FallbackGuard {
     if (ran?.program != null) return ran
     const { problem } = failure(
       `${kind}.wrong-version`,
-      `this machine fell back to a system with ${kind} ${program.version}, an older minor version than ${last.k3s}, which ran here. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
-      `an older minor version may not read what the newer one wrote. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" there`,
+      `this machine fell back to an OS image with ${kind} ${program.version}, an older minor version than ${last.k3s}, which it ran before. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
+      `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" in the boot menu`,
     )
     return { program: null, problem }
   }

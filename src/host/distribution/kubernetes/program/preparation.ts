@@ -56,7 +56,10 @@ export class Preparations {
     return all.map((settings) => this.#tasks.get(keyOf(settings))?.result ?? NOTHING)
   }
 
-  /** Discards all results, so that the files are checked again, for example after an OS upgrade has replaced them. */
+  /**
+   * Cancels all downloads and forgets which k3s or k0s files were verified, so that they are verified again. This is
+   * needed when an OS upgrade has replaced the binary, for example.
+   */
   forget(): void {
     for (const task of this.#tasks.values()) task.abort.abort()
     this.#tasks.clear()
@@ -67,7 +70,7 @@ export class Preparations {
   }
 
   #begin(key: string, settings: KubernetesSettings, before: PreparedProgram): void {
-    // Keep reporting the previous result until this attempt ends.
+    // Start with the previous download attempt's result, so that its error stays in the status during the retry.
     const task: Task = { abort: new AbortController(), endedAt: null, result: before }
     this.#tasks.set(key, task)
     const { signal } = task.abort

@@ -32,7 +32,10 @@ import { versionIn } from './program-info.ts'
 import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
-/** How often to repeat the request for a binary while it downloads. A server stops sharing it when muster restarts. */
+/**
+ * How often to ask the servers again to share the k3s or k0s binary during its download. A server whose daemon restarts
+ * forgets the request, and the download would stall.
+ */
 const REPEAT_REQUEST_MS = 15_000
 
 export interface InstalledProgram {

@@ -10,8 +10,8 @@ import { ownArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
 /**
- * A download is cancelled if no caller has asked for it for this long. Callers normally ask much more often, but can be
- * delayed by requests to unreachable servers.
+ * A k3s download is cancelled if no caller has asked for it for this long. The timeout is long, because between two
+ * polls a caller may be waiting for unreachable servers.
  */
 const LEASE_MS = 60_000
 /** The delay before retrying a failed download of a k3s release's checksum file. */
@@ -21,7 +21,7 @@ export interface ReleaseDownload {
   sha256: string | null
   /** The binary's path in the content store, once the download is complete and verified. */
   path: string | null
-  fault: ContentError | null
+  failure: ContentError | null
   /** Resolves when the download has succeeded or failed. It never rejects. */
   ended: Promise<void>
 }
@@ -54,7 +54,7 @@ export class ReleaseDownloads {
     const { download, failedAt, lease } = task
     if (download.sha256 === null && sha256 !== null) return this.#begin(file, sha256, null)
     if (failedAt !== null && performance.now() - failedAt >= RETRY_MS)
-      return this.#begin(file, download.sha256, download.fault)
+      return this.#begin(file, download.sha256, download.failure)
     lease.refresh()
     return download
   }
@@ -83,14 +83,14 @@ export class ReleaseDownloads {
     this.#tasks.delete(key)
   }
 
-  #begin(file: ReleaseFile, sha256: string | null, fault: ContentError | null): ReleaseDownload {
+  #begin(file: ReleaseFile, sha256: string | null, failure: ContentError | null): ReleaseDownload {
     this.drop(file)
-    const download: ReleaseDownload = { sha256, path: null, fault, ended: Promise.resolve() }
+    const download: ReleaseDownload = { sha256, path: null, failure, ended: Promise.resolve() }
     const lease = setTimeout(() => this.drop(file), LEASE_MS).unref()
     const task: Task = { download, abort: new AbortController(), lease, failedAt: null }
     this.#tasks.set(keyOf(file), task)
     download.ended = this.#run(file, task).catch((error: unknown) => {
-      download.fault = diskError(error, `cannot get k3s ${file.version}`)
+      download.failure = diskError(error, `cannot get k3s ${file.version}`)
       task.failedAt = performance.now()
     })
     return download
@@ -99,16 +99,17 @@ export class ReleaseDownloads {
   async #run(file: ReleaseFile, { download, abort }: Task): Promise<void> {
     const { signal } = abort
     download.sha256 ??= await releaseChecksum(this.#source, file, this.#origin, signal)
-    download.fault = null
+    download.failure = null
     download.path = await this.#store.ensure(releaseArtefact(this.#source, file, download.sha256), {
       signal,
       progress: ({ problem }) => {
-        download.fault = problem
-        // Cancel a failing download for another architecture, because only two downloads can run at the same time.
+        download.failure = problem
+        // If a download on behalf of a machine with another architecture fails, cancel it instead of retrying. Only two
+        // downloads run at a time, so the retries could hold up files that this machine needs.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })
-    download.fault = null
+    download.failure = null
   }
 }
 

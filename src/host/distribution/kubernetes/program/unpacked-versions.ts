@@ -58,7 +58,8 @@ export async function removeTornVersions(data: string): Promise<string[]> {
       await writeDurably(join(path, CHECKED), '')
       continue
     }
-    // Remove the `current` link, or k3s would rename it to `previous` and lose track of the real previous version.
+    // Also remove the `current` symlink if it points to the corrupt version. Otherwise k3s would rename that symlink to
+    // `previous` when it extracts itself again, and overwrite the symlink to the real previous version.
     if (isCurrent) await rm(current)
     await removeVersion(directory, name)
     torn.push(path)

@@ -16,13 +16,13 @@ const startedSchema = z.object({
   /** The node name. It is null in files written by older muster releases. */
   name: z.string().max(63).nullable().default(null),
   revision: z.number().int().min(0),
-  /** The SHA-256 of all settings whose change requires a restart of k3s or k0s. */
+  /** The SHA-256 of all settings that require a restart of k3s or k0s when they change. */
   digest: z.string().regex(/^[0-9a-f]{64}$/),
   /** The version that the binary reported. Despite its name, this field is also used for k0s. */
   k3s: z.string().max(128),
   /** The address of the server that the node joined or connected through. */
   target: z.string().max(64).nullable(),
-  /** The checksums of the binaries and images of this start. `before` holds the previous set, for rollbacks. */
+  /** The checksums of the binaries and images that were last started. `before` is the previous set, for rollbacks. */
   artefacts: z.array(z.string()).default([]),
   before: z.array(z.string()).default([]),
 })

@@ -8,8 +8,8 @@ import type { LastStart } from './last-start.ts'
 export interface DesiredStart extends StartContext {
   readonly started: Omit<LastStart, 'k3s' | 'artefacts' | 'before'>
   /**
-   * The hashes that the desired settings would have with and without a pinned k3s or k0s version. They also count as
-   * unchanged settings, so that pinning or unpinning the running version causes no restart.
+   * Other hashes that count as unchanged settings: those of the same settings with and without a pinned version. They
+   * prevent a restart when the user pins or unpins the k3s or k0s version that is already running.
    */
   readonly alike: readonly string[]
 }
@@ -21,6 +21,7 @@ interface Found {
   /** The time since the node was last ready, or Infinity if it has not been ready since it started. */
   readonly sinceReadyMs: number
   readonly isCutOff: boolean
+  readonly hasStalePods: boolean
   answers(address: string): boolean
 }
 
@@ -28,7 +29,7 @@ export function restartReason(
   order: KubernetesOrder,
   { started: wanted, target, alike }: DesiredStart,
   program: InstalledProgram | null,
-  { started, authority, hasLog, sinceReadyMs, isCutOff, answers }: Found,
+  { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: Found,
 ): string | null {
   if (started !== null && started.role !== order.role) return 'its role has changed'
   if (order.role === 'agent' && started?.name != null && started.name !== order.self.name)
@@ -42,6 +43,7 @@ export function restartReason(
   )
     return 'the cluster has a different CA'
   if (program === null) return null
+  if (order.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
   if (order.role === 'agent' && isCutOff) return 'its pod network is lost'
   if (started?.revision === order.revision) {
     // Switching to another server can require a restart, because a node that has never joined only retries the server

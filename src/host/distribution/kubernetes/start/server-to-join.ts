@@ -21,7 +21,7 @@ export class ServerToJoin {
   }
 
   /** The names of the servers that did not respond to the last probe. */
-  get silent(): readonly string[] {
+  get unreachable(): readonly string[] {
     return this.#unreachable
   }
 
@@ -35,11 +35,15 @@ export class ServerToJoin {
       if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
       return
     }
-    // Delay the first start until the server to join responds, or k3s or k0s would crash and increase its backoff.
+    // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
+    // would slow down the join.
     if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
   }
 
-  /** Forces a new probe after k3s or k0s has exited, because a failed server may be the cause. */
+  /**
+   * Forgets which servers were reachable, so that they are probed again. It is called when k3s or k0s exits, because
+   * the server through which this node connects may have gone down.
+   */
   askAgain(): void {
     this.#asked = null
   }

@@ -1,4 +1,7 @@
-/** Switches between the old and the new token after a rejection, because servers change one by one in a rotation. */
+/**
+ * Alternates between the old and the new join token when a server rejects this node's token. During a token rotation
+ * either token may be the valid one, because the servers switch one at a time.
+ */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 
 export class TokenChoice {

@@ -19,7 +19,7 @@ import {
   PUNCH_LISTEN_MS,
   PUNCH_LISTENS,
   PUNCH_SETTLE_MS,
-  PUNCH_TURN_MS,
+  PUNCH_STEP_MS,
 } from '../mesh-timing.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
@@ -124,7 +124,8 @@ export class HolePunching {
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // Do not check for direct packets in the first turn, because a stale direct endpoint would look like a success.
+    // Check whether a hole punching probe from the peer has arrived, which shows as a direct endpoint in WireGuard.
+    // Skip the check in the first turn, when such an endpoint can only be left over from earlier.
     const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard
@@ -175,11 +176,12 @@ export class HolePunching {
     this.#tunnel.hold()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_TURN_MS)
+    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_STEP_MS)
   }
 
   #enqueue(step: () => Promise<void>): void {
-    // A failed step ends this hole punching attempt without an error, because mesh.ts already reports `wg` failures.
+    // Queue one step of hole punching. If the step throws, abandon the attempt without logging the error, because the
+    // mesh controller (mesh.ts) already reports failures of `wg`.
     this.#steps += 1
     void this.#queue.run(async () => {
       try {

@@ -29,7 +29,9 @@ const CHANGES_PER_SECOND = 1 / 300
 const CHANGES_AT_ONCE = 3
 /** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
 const CACHE_MS = 1_000
-/** The shorter lifetime of the endpoint cache if it lacks the requesting peer, which may have only just connected. */
+/**
+ * The shorter lifetime of the cached `wg show` endpoints when a peer asks for its own endpoint and is not among them.
+ */
 const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200
 
@@ -151,8 +153,8 @@ export function watchObservedAddress(
       const peers = network.connected()
       for (const peer of nats.keys()) if (!peers.includes(peer)) nats.delete(peer)
       const now = peers.toSorted().join()
-      // When the set of peers changes, restart the discovery of our public endpoint only if no peer has reported it
-      // yet. Peers come and go constantly in a large cluster, which does not mean that our NAT has changed.
+      // If no peer has told us our public endpoint yet, start asking again whenever the set of peers changes. Once the
+      // endpoint is known, ignore such changes, because they happen constantly in a large cluster.
       if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
       lastPeers = now
       const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
@@ -164,8 +166,9 @@ export function watchObservedAddress(
 
   return {
     moved: (own) => {
-      // Remember this machine's previous endpoints, because peers keep reporting them for a while. Mistaking one for a
-      // public endpoint would break the site's mesh for three minutes after a subnet change.
+      // Remember this machine's previous local endpoints. After an address change, peers still report seeing us there.
+      // A reported endpoint that is not local is taken for our NAT's public endpoint, and advertising a dead endpoint
+      // as public would break the mesh for three minutes.
       for (const endpoint of endpointsAt(addresses, meshPort))
         former.set(endpoint, performance.now() + KEPT_MS)
       for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)

@@ -59,16 +59,17 @@ class LatestByObserver {
   readonly #seen = new Map<string, SeenAddress>()
 
   /**
-   * Records the endpoint at which a peer sees this machine. Null keeps the peer's previous report, because the peer may
-   * just be receiving our packets over another path.
+   * Records the endpoint (`place`) at which a peer sees this machine. If `place` is null, the peer's previous report is
+   * kept, because the peer may only have switched to a path on which it cannot see our public endpoint.
    */
   add(peer: string, place: string | null, now: number): void {
     if (place === null) return
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // Forget this machine's previous public endpoint once two peers report that it has changed, because one could lie.
-    // One report suffices if only one other peer saw the previous endpoint, because that peer may be off for hours.
+    // If this peer sees us at a new public endpoint, other peers' reports of the old endpoint (`former`) may be stale.
+    // Drop them once a second peer confirms the change, because one peer could lie. A single stale report is dropped
+    // without confirmation, because the only peer that could confirm may be offline for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
@@ -94,10 +95,11 @@ export function publicEndpoints(
     endpoint === null || own.has(endpoint) ? [] : [endpoint],
   )
   const [byEndpoint, byIp] = [counted(seen), counted(seen.map(ipIn))]
-  // Accept an endpoint only if most reports for its IP address agree on the port, so that one peer that lies or uses
-  // another route has no effect.
+  // Peers report the public `ip:port` at which they see this machine. For each IP, accept only a port that a majority
+  // of the reports name, so that a single wrong report has no effect.
   const steady = seen.filter((each) => 2 * (byEndpoint.get(each) ?? 0) > (byIp.get(ipIn(each)) ?? 0))
-  // A router that forwards the libp2p TCP port probably forwards the WireGuard UDP port too.
+  // If a peer could dial our libp2p TCP port at a public IP, our router has port forwarding. Assume that it forwards
+  // the WireGuard UDP port too, and list that port on the same IP as an endpoint.
   const opened = observations.flatMap(({ dialled }) =>
     dialled === null ? [] : [endpointAt(dialled, meshPort)],
   )

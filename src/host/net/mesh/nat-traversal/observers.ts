@@ -2,11 +2,13 @@
 import type { NodeId } from '../../../../core/base/ids.ts'
 
 /**
- * How many peers are asked for this machine's public endpoint per round. Two answers are enough to detect a symmetric
- * NAT, but some peers cannot answer.
+ * How many peers are asked for this machine's public endpoint per round. Detecting a symmetric NAT needs two answers,
+ * and more peers are asked in case some cannot answer.
  */
 const ASKED = 4
-/** After an address change, peers are asked for our public endpoint in this many consecutive rounds (one minute). */
+/**
+ * After an address change, this machine asks peers for its public endpoint this many times in a row (for one minute).
+ */
 const EAGER_ROUNDS = 20
 /**
  * In steady state, peers are asked for our public endpoint once in this many rounds (five minutes) to detect router or
@@ -54,15 +56,15 @@ export class Observers {
     const isDue = (this.isEager && (hasRouter || unsure > 0)) || this.#rounds % QUIET_ROUNDS === 0
     this.#rounds += 1
     if (!isDue) return this.#late(peers.filter((peer) => direct.has(peer)))
-    const inTurn = peers.toSorted((a, b) => (this.#asked.get(a) ?? 0) - (this.#asked.get(b) ?? 0))
-    const next = inTurn.slice(0, hasRouter ? ASKED : Math.min(Math.max(unsure, 1), ASKED))
+    const oldestFirst = peers.toSorted((a, b) => (this.#asked.get(a) ?? 0) - (this.#asked.get(b) ?? 0))
+    const next = oldestFirst.slice(0, hasRouter ? ASKED : Math.min(Math.max(unsure, 1), ASKED))
     for (const peer of next) this.#asked.set(peer, ++this.#questions)
     return next
   }
 
   /**
-   * Picks directly reachable peers that have not yet reported this machine's endpoint. This covers paths that come up
-   * after the initial queries, for example because a machine had to wait for approval.
+   * Picks peers to ask for this machine's public endpoint: those with a direct mesh path that have not reported it yet.
+   * Such a path may come up long after the queries at startup, for example if a machine awaited approval to join.
    */
   #late(direct: readonly NodeId[]): readonly NodeId[] {
     const triesOf = (peer: NodeId): number => this.#tries.get(peer) ?? 0

@@ -143,7 +143,7 @@ export class PeerTunnel {
   #use(tunnel: TcpTunnel, stream: Stream): void {
     widenWindow(stream)
     tunnel.use(stream)
-    // The reply to this ping confirms that the peer accepted the tunnel.
+    // Ping the peer through the new tunnel stream. Its reply is the confirmation that it has accepted the stream.
     tunnel.send({ kind: 'ping', token: 0 })
     tunnel.relayByUdp(() => this.#ports.network.relayTicket(this.#peer))
     this.#ports.onChange()

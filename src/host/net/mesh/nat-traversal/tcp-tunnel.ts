@@ -59,7 +59,8 @@ export class TcpTunnel {
     this.#ports = ports
     this.endpoint = `${LOOPBACK}:${socket.address().port}`
     socket.on('message', this.#toPeer)
-    // Only count errors, because ECONNREFUSED is expected while the WireGuard interface is still being created.
+    // Record socket errors in a metric without closing the tunnel. ECONNREFUSED is normal while WireGuard is not yet
+    // listening on its port.
     socket.on('error', () => ports.count('mesh.relay.refused'))
   }
 
@@ -105,8 +106,9 @@ export class TcpTunnel {
         stream.abort(error as Error)
       }
     })
-    // Defer the flush by two microtasks, so that the connection's other streams write first and mesh traffic cannot
-    // starve them. The delay also lets libp2p update whether this stream is writable.
+    // When the connection can take data again, wait two microtasks before sending the queued datagrams. Other streams
+    // on the connection then write first, so mesh traffic cannot starve them. libp2p also needs the delay to update
+    // this stream's writable flag.
     stream.addEventListener('drain', () => queueMicrotask(() => queueMicrotask(this.#flush)))
     stream.addEventListener('remoteCloseWrite', () => stream.abort(new Error('the peer ended the stream')))
     stream.addEventListener('close', lost)
@@ -205,7 +207,7 @@ export class TcpTunnel {
       try {
         stream.send(joinFrames(frames))
       } catch (error) {
-        // The connection has just closed. An uncaught error here would crash the daemon.
+        // `send` throws if the connection has just closed. Abort the stream, as rethrowing would crash the daemon.
         stream.abort(error as Error)
         return
       }

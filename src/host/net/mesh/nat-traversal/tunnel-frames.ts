@@ -10,7 +10,7 @@ const LENGTH_BYTES = 2
 const DATAGRAM_MIN = 32
 
 export type TunnelMessage =
-  /** Asks the peer to start hole punching, which only the machine with the smaller ID may do. */
+  /** Asks the peer to start hole punching. Of two machines, only the one with the smaller node ID may start it. */
   | { readonly kind: 'please' }
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
   | { readonly kind: 'over'; readonly direct: boolean }
@@ -68,7 +68,7 @@ export const isWireguardMessage = (frame: Uint8Array): boolean =>
 
 export const isTunnelMessage = (frame: Uint8Array): boolean => frame.length > 1 && frame[0] === 0
 
-/** Encodes several frames into one buffer, because each stream write has a fixed cost. */
+/** Encodes several frames into one buffer, so that they can be sent with a single stream write. */
 export function joinFrames(frames: readonly Uint8Array[]): Uint8Array {
   const bytes = frames.reduce((sum, frame) => sum + LENGTH_BYTES + frame.length, 0)
   const chunk = Buffer.allocUnsafe(bytes)

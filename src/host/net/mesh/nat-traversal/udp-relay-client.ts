@@ -74,7 +74,8 @@ export class UdpRelayClient {
   async #run(): Promise<void> {
     for (let failures = 0; !this.#ending.signal.aborted; failures += 1) {
       const openMs = await this.#try().catch(() => 0)
-      // The connection is not relayed now, but a later one may be, so keep checking.
+      // Null means that the connection to the peer uses no relay, so there is no UDP relay to try. Check again later,
+      // because the peer may reconnect through a relay.
       if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#ending.signal)
       if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
       await this.#sleep(UDP_RETRY_MIN_MS, this.#ending.signal)

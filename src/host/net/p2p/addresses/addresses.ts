@@ -135,7 +135,8 @@ export function dialableAddresses(
     ...useful.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
     useful.some((address) => rank(address) < 2) ? 1 : 2,
   )
-  // Put LAN addresses first, because peers dial only the first few.
+  // Sort addresses that are not on the LAN, such as those of container bridges, last. Peers dial only the first few
+  // addresses that a machine advertises.
   const isLast = (address: Multiaddr): number => Number(isHidden(ipOf(address) ?? ''))
   return useful.filter((address) => rank(address) <= needed).sort((a, b) => isLast(a) - isLast(b))
 }

@@ -66,7 +66,9 @@ export function announcedAddresses(
   )
 }
 
-/** Finds floating IPs, as kube-vip or keepalived assign them: a /32 inside another subnet of the same interface. */
+/**
+ * Finds virtual IPs like those of kube-vip or keepalived: /32 addresses within a subnet that their interface also has.
+ */
 function virtualIps(interfaces: Interfaces): Set<string> {
   const found = Object.values(interfaces).flatMap((list = []) => {
     const networks = list.flatMap(({ cidr }) => (cidr === null || isHostRoute(cidr) ? [] : [cidr]))
@@ -81,12 +83,15 @@ function virtualIps(interfaces: Interfaces): Set<string> {
   return new Set(found.map(({ address }) => address))
 }
 
-/** Whether the CIDR is an IPv4 /32. IPv6 does not count, because ordinary DHCPv6 addresses are /128. */
+/**
+ * Whether the CIDR is an IPv4 /32, which suggests a virtual IP. An IPv6 /128 suggests nothing, because ordinary DHCPv6
+ * addresses have that prefix length.
+ */
 const isHostRoute = (cidr: string): boolean => cidr.endsWith('/32') && !cidr.includes(':')
 
 /**
- * Whether the LAN overlaps a pod or Service range. Addresses in such a range must stay dialable, so that peers can
- * connect even though Kubernetes cannot start.
+ * Whether one of this machine's LAN addresses lies in the given pod or Service range, which is a misconfiguration.
+ * Addresses in these ranges are normally never dialled, but here that would cut the machine off from its LAN peers.
  */
 const isOwnLan = (range: string, interfaces: Interfaces): boolean =>
   Object.entries(interfaces).some(

@@ -14,7 +14,7 @@ export function listenError(error: unknown, listen: readonly Multiaddr[]): Netwo
     return new NetworkError(
       'MUSTER_E_PORT_TAKEN',
       `cannot listen on ${addresses}: TCP port ${ports} is taken by another program`,
-      `check whether muster is already running: \`ss -ltnp sport = :${ports}\` shows the program; or choose another port under muster.listen or with --listen`,
+      `check whether muster is already running: \`ss -ltnp sport = :${ports}\` shows which program uses the port. Stop that program, or choose another port under muster.listen or with --listen`,
     )
   }
   const why = text.includes('EADDRNOTAVAIL')

@@ -10,7 +10,10 @@ const LOCAL: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqu
 export const isPrivateIp = (ip: string): boolean =>
   ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
 
-/** How long to wait for servers to return after a power cut before assuming that they are staying off. */
+/**
+ * For this long after startup, a server that has not connected yet is assumed to be at this site and still booting, as
+ * after a power cut. After that, it is ignored when deciding whether all servers are remote.
+ */
 const RETURN_MS = 10 * 60_000
 
 export class ServersElsewhere {
@@ -18,8 +21,9 @@ export class ServersElsewhere {
   #firstCheckAt: number | null = null
 
   /**
-   * Whether all other servers are at other sites. For the first ten minutes, a server that has not connected yet counts
-   * as local. That is the safe choice, because k3s can drop a node's LAN address later but cannot add it.
+   * Whether all other servers are at other sites, and so cannot reach this machine's LAN address. For the first ten
+   * minutes, a server that has not connected yet counts as local. A wrong "local" can be corrected, because k3s can
+   * drop a node's LAN address later. A wrong "remote" cannot, because k3s cannot add the address later.
    */
   allServersRemote(
     network: NetworkRoutes,

@@ -1,4 +1,7 @@
-/** Replaces the host name in a connection's remote address with its IP, which peers and RTT lookups need. */
+/**
+ * Replaces the host name in a connection's remote address with the resolved IP. The IP is needed to tell a peer at
+ * which address it was reached, and to find the connection in the kernel's TCP statistics.
+ */
 import type { Socket } from 'node:net'
 import type { ConnectionProtector, MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'

@@ -7,10 +7,10 @@ import type { Gatekeeper } from './connection-gater.ts'
 import { remoteIp } from './strangers.ts'
 
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
-const REVOKED_NOTICE_MS = 500
+const REVOKED_GRACE_MS = 500
 /**
- * A connection that closes within this time counts as rejected by the peer. The time is shorter than the delay after
- * which duplicate connections are closed (CLOSE_AFTER_MS in connections.ts).
+ * If a new connection closes within this time, the peer is assumed to have rejected this machine's token. Keep the
+ * value below CLOSE_AFTER_MS in connections.ts, or closing a duplicate connection would look like a rejection.
  */
 const REJECTED_WITHIN_MS = 400
 
@@ -29,7 +29,8 @@ export function startAccessRevocation(
   const timers = new Set<NodeJS.Timeout>()
   swarm.addEventListener('connection:open', ({ detail }) => strangers.admitted(detail))
   swarm.addEventListener('connection:close', ({ detail }) => {
-    // Detect that a peer rejected this machine. The only sign is a connection that closes right after it opened.
+    // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
+    // closes right after it opened.
     const { open, close = Date.now() } = detail.timeline
     const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
     if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())
@@ -57,7 +58,7 @@ export function startAccessRevocation(
       const timer = setTimeout(() => {
         timers.delete(timer)
         for (const peer of peers) if (blocked.isRevoked(peer)) connections.abort(peer, new Error('revoked'))
-      }, REVOKED_NOTICE_MS)
+      }, REVOKED_GRACE_MS)
       timers.add(timer)
     },
     renew: (psk) => {

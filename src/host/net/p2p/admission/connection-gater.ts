@@ -40,7 +40,8 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   const strangers = watchHandshakes(options, (connection, ip, error) => {
     if (keyring.isToItself(connection)) return
     if (isDialSelf(error)) options.onCloneDetected?.(ip)
-    // Count the failed handshake as a rejection only if it used our newest token. Old tokens are expected to fail.
+    // A failed handshake suggests that our network token is outdated only if we used our newest token. We also dial
+    // with older tokens, and those handshakes are expected to fail.
     else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())

@@ -35,8 +35,8 @@ export class FormerTokenDetector {
   }
 
   /**
-   * Reports recent connections that were rejected for an old token, by this machine or by a peer. Rejections by the IPs
-   * in `connected` are ignored.
+   * Returns warnings about outdated network tokens: for peers that this machine recently rejected, and for peers that
+   * rejected this machine. A peer's rejection is ignored if its IP is in `connected`, since it now accepts us.
    */
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []
@@ -46,7 +46,7 @@ export class FormerTokenDetector {
         code: 'token.former-there',
         severity: 'warning',
         message: `${outdated.join(', ')} still ${outdated.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdated.length === 1 ? 'it' : 'them'}`,
-        hint: 'if that machine is yours, `muster token pin` prints the current token: write it into the configuration there, and restart muster there',
+        hint: 'if the rejected machine is yours, print the current token with `muster token pin`, write it into that machine’s configuration, and restart muster there',
       })
     const rejecting = recent(this.#rejectedBy, REJECTIONS_MIN, now).filter((ip) => !connected.has(ip))
     if (rejecting.length > 0)
@@ -80,5 +80,5 @@ export const FORMER_TOKEN: HostProblem = {
   code: 'token.former',
   severity: 'info',
   message: 'the network’s token was rotated, but this machine’s configuration still has the old token',
-  hint: '`muster token pin` prints the new token: write it into the configuration, or the machine cannot join again after a reset; keep the old token as long as you have backups that were encrypted with it',
+  hint: '`muster token pin` prints the new token: write it into the configuration, or the machine cannot join again after a reset. Keep a copy of the old token as long as you have backups that were encrypted with it',
 }

@@ -53,7 +53,7 @@ export class Keyring {
     if (last !== undefined) last.hasWorked = true
   }
 
-  /** Records a nonce that we sent. Receiving the same nonce means that this process has dialled itself. */
+  /** Records a handshake nonce that we sent. If the same nonce is later received, this process has dialled itself. */
   sends(nonce: Uint8Array): void {
     this.#sent.add(Buffer.from(nonce).toString('base64'))
     const [oldest] = this.#sent

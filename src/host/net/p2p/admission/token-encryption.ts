@@ -15,7 +15,10 @@ const BLOCK_BYTES = 64
 
 /** The multistream-select header that every dialler sends first. This known plaintext identifies the key in use. */
 const GREETING = new TextEncoder().encode('\x13/multistream/1.0.0\n')
-/** How many bytes of the known header are compared to identify the peer's key. A chance match is negligible. */
+/**
+ * How many bytes of an inbound connection are decrypted with each pre-shared key to find the key that the peer uses.
+ * The right key yields libp2p's fixed protocol header. At this length, a chance match is negligible.
+ */
 const PROBE_BYTES = 12
 
 export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
@@ -88,7 +91,10 @@ class PrivateStream extends AbstractMessageStream {
   #inbound: XSalsa20 | null = null
   #outbound: XSalsa20 | null = null
 
-  /** Calls `onKey` with the peer's key, or with the first key and `isMatch` false if no key matches. */
+  /**
+   * Wraps `inner` in encryption. `onKey` is called with the pre-shared key in `keys` that the peer turns out to use. If
+   * the peer uses none of them, `onKey` gets the first key and `isMatch: false`.
+   */
   constructor(
     inner: MessageStream,
     nonces: Nonces,
@@ -132,8 +138,8 @@ class PrivateStream extends AbstractMessageStream {
   }
 
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {
-    // When dialling, this machine sends first and uses the first key in the list. When accepting a connection, the
-    // outbound cipher has already been set up with the peer's key.
+    // On a connection that we dialled, we send first, so create the cipher now from the first pre-shared key. On an
+    // accepted connection, the cipher already exists and uses the key that the peer chose.
     this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.own)
     const canSendMore = this.#inner.send(this.#outbound.update(data))
     return { sentBytes: data.byteLength, canSendMore }

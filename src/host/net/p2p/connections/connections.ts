@@ -6,13 +6,17 @@ import { relayOf } from '../relay/relayed-connection.ts'
 import { DEAD_MS } from './liveness.ts'
 
 const SIMULTANEOUS_MS = 3_000
-/** The machine with the smaller ID closes a duplicate connection after this delay, once messages have drained. */
+/**
+ * If two machines have duplicate connections, the machine with the smaller ID closes the extra one after this delay.
+ * The delay lets messages in flight arrive.
+ */
 const CLOSE_AFTER_MS = 500
 /** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * The ping timeout for an old connection after the peer has opened a new, relayed one. Our replies use the old
- * connection until the ping fails, so this must be below {@link DEAD_MS}, after which the peer gives up on the new one.
+ * When a connected peer opens a second connection through a relay, its first connection may be dead, and is pinged with
+ * this timeout. Our replies use the first connection until then, so the timeout must be shorter than the time for which
+ * the peer waits for a reply ({@link DEAD_MS}).
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
@@ -32,9 +36,7 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /**
-   * Called when the peer opens a worse connection, such as a relayed one, which suggests that the current one is dead.
-   */
+  /** Called when the peer reconnects by a worse route, such as a relay, a sign that the old connection is dead. */
   suspected?(peer: string): void
 }
 
@@ -112,7 +114,7 @@ export function preferredConnection<
     Partial<Pick<Connection, 'remoteAddr'>>,
 >(self: string, peer: string, connections: readonly C[]): C | null {
   const all = connections.filter((connection) => connection.status === 'open')
-  // This fast path matters because the function runs for every message.
+  // Skip the sorting if there is only one connection or none, because this function runs for every message sent.
   if (all.length < 2) return all[0] ?? null
   const best = Math.min(...all.map(relayCost))
   const usable = all

@@ -13,8 +13,8 @@ import { type Connections, closeGracefully } from './connections.ts'
 
 const ROUND_MS = 30_000
 /**
- * Idle connections are closed only above these counts. The counts are twice the number that a node opens proactively,
- * so that closed connections are not reopened at once.
+ * Idle direct connections are closed only while a node has more than this many. A node dials new peers when it has
+ * fewer than CONNECTIONS_KEPT, so the gap between the two limits prevents a cycle of closing and redialling.
  */
 const DIRECT_MAX = 2 * CONNECTIONS_KEPT
 const RELAYED_MAX = 2 * RELAYED_KEPT
@@ -60,7 +60,10 @@ export function closeIdleConnections({
 
 const isDirect = ({ direct }: Connection): boolean => direct
 
-/** A connection is idle if it is at least WANTED_MS old and carries only the permanent streams for cluster messages. */
+/**
+ * Whether a connection is idle: it was not opened recently, and it has no streams (such as a tunnel or a download)
+ * other than the always-open streams for cluster messages.
+ */
 const isIdle = ({ timeline, streams }: Connection): boolean =>
   Date.now() - timeline.open >= WANTED_MS &&
   streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))

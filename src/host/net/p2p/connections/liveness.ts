@@ -10,8 +10,9 @@ export const ANSWER_MS = 2_200
 /** A connection counts as dead if a message is not acknowledged within this time, which allows for a busy peer. */
 export const DEAD_MS = 5_000
 /**
- * The deadlines for sending and receiving the acknowledgement of a reply. They are longer than for other messages, so
- * that an agent's next heartbeat, due within 4 s, can serve as the acknowledgement.
+ * A reply from a peer is acknowledged by our next message to that peer, or by an empty frame after LATER_ANSWER_MS.
+ * Without an acknowledgement, the peer closes the connection after LATER_DEAD_MS. Both times exceed an agent's
+ * heartbeat interval (4 s), so an empty frame is rarely needed.
  */
 export const LATER_ANSWER_MS = 8_000
 export const LATER_DEAD_MS = 12_000
@@ -22,14 +23,14 @@ export const IDLE_DEAD_MS = 150_000
 
 const LATE_MS = 50
 /**
- * The largest margin added to peer timeouts after this process has stalled. The cap ensures that an overloaded machine
- * still detects a dead peer within 20 s.
+ * When this process has been stalled, for example by CPU overload, peers get extra time to reply: the length of the
+ * stall plus a margin. This caps the margin, so that an overloaded machine still detects a dead peer within 20 s.
  */
 const EXCUSED_MAX_MS = 750
 
 /**
- * Returns how far to extend peer timeouts after this process stalled for `lateMs`. The result includes a margin,
- * because peers on the same overloaded host may have stalled too.
+ * Returns the extra time that peers get to reply after this process was stalled for `lateMs`. The result exceeds the
+ * stall, because peers in VMs or containers on the same overloaded host may have stalled too.
  */
 export const stallGraceMs = (lateMs: number): number =>
   lateMs < LATE_MS ? 0 : lateMs + Math.min(4 * lateMs, EXCUSED_MAX_MS)

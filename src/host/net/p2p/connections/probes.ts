@@ -12,8 +12,8 @@ import { DEAD_MS } from './liveness.ts'
 /** How many other connections are probed when one is found dead, since failures often share a cause. */
 const OTHERS_MAX = 16
 /**
- * The ping timeout for the connections that are checked after another connection has died. It is long, so that an
- * overloaded machine does not close one healthy connection after another.
+ * When one connection dies, some of the others are pinged with this timeout. It is long, because pings are slow on an
+ * overloaded machine, and each false timeout would close a healthy connection and trigger more pings.
  */
 const OTHERS_MS = 3 * DEAD_MS
 

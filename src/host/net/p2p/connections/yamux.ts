@@ -14,7 +14,10 @@ const WINDOW_BYTES_MAX = 1024 * 1024
 
 const INITIAL_WINDOW_BYTES = 256 * 1024
 
-/** The yamux stream states in which a window update must not be delayed, because it also signals a state change. */
+/**
+ * The yamux stream states in which a window update is sent at once instead of being batched. In these states, the
+ * update frame also opens, accepts or resumes the stream.
+ */
 const UNBATCHED_STATES = new Set([StreamState.Init, StreamState.SYNReceived, StreamState.Paused])
 
 interface StreamWindow {
@@ -31,8 +34,8 @@ export function createYamux(): ReturnType<typeof yamux> {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
     if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
   }
-  // Do not reopen the receive window if the reader has paused again while `resume()` delivered buffered data. Otherwise
-  // the peer would keep sending, and up to 4 MiB would accumulate.
+  // Resuming a stream first delivers its buffered data, which can make the reader pause the stream again. In that case,
+  // do not tell the peer to resume sending. Otherwise up to 4 MiB of unread data would accumulate.
   YamuxStream.prototype.sendResume = function (this: YamuxStream): void {
     if (this.readStatus !== 'paused') resume.call(this)
   }

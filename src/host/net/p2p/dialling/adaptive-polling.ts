@@ -24,7 +24,8 @@ export function startAdaptivePolling(round: () => boolean, busyMs: number, idleM
   next(true)
   return {
     wake: () => {
-      // Leave a running fast timer alone, so that repeated wakeups cannot postpone the poll.
+      // Switch from the idle to the short polling interval. If the short interval is already in use, do not restart its
+      // timer, because frequent calls would then postpone the poll forever.
       if (!isBusy) next(true)
     },
     stop: () => {

@@ -3,7 +3,7 @@ import { errorCode } from '../../../../core/base/error-text.ts'
 import { asError } from '../../../base/as-error.ts'
 
 export interface DialFailure {
-  /** What answered: this machine (self), a host without the token (refused), or a different peer ID (other). */
+  /** Why the dial failed: it reached this machine, a host without the token, an unexpected peer, or nothing. */
   readonly kind: 'self' | 'refused' | 'other' | 'unreachable'
   readonly text: string
 }

@@ -35,7 +35,10 @@ const PAUSE_MAX_MS = 10_000
 const RELAYED_PAUSE_MAX_MS = 60_000
 /** The redial delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 8
-/** The maximum redial backoff grows by this much per lost peer, which limits the total to two dials per second. */
+/**
+ * With many unreachable peers, the maximum delay between dials to each peer is this value times their number. The total
+ * rate then settles at two dials per second.
+ */
 const PAUSE_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_WAITS_MS = 400
@@ -100,7 +103,7 @@ export function startRedial(
     const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
     // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
     if (target.peer === null || target.written !== null) return await node.dial(dialOrder(target), { signal })
-    // Skip addresses that this machine also has, such as Docker's 172.17.0.1.
+    // Skip peer addresses that this machine also has, such as Docker's 172.17.0.1, because it would dial itself.
     const own = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
     const others = dialOrder(target).filter((address) => !own.has(address.toString()))
     if (others.length === 0) throw new Error('all its addresses are addresses of this machine too')
@@ -128,8 +131,8 @@ export function startRedial(
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
-    // Reverse the address order for the next attempt, because the dial may have timed out before reaching the later
-    // addresses.
+    // A peer's addresses are dialled in order of oldest failure. Record failure times that reverse the order for the
+    // next attempt, because this dial may have timed out before it reached the last addresses.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
@@ -162,7 +165,8 @@ export function startRedial(
     const isDue = ({ dialling, nextAt, addresses }: StoredPeer): boolean =>
       !dialling && nextAt <= now && addresses.size > 0
     const due = targets.all().filter(isDue)
-    // Retry configured addresses that led to this machine, because their DNS records may have changed.
+    // A configured peer address may have turned out to be this machine itself. Forget that result when the address is
+    // due for a retry, because its DNS name may now point to another machine.
     for (const target of due) if (target.peer === self) target.peer = null
     const absent = due.filter((target) => !isReached(target))
     const chosen = choosePeers(absent, {
@@ -210,7 +214,8 @@ export function startRedial(
         target.failingSince = null
       }
       if (connections.peers().length > 1) return
-      // The first connection suggests that the network is back, so cut the backoff short for all other peers.
+      // This machine had no connections until now, so a network outage has probably just ended. Redial all other peers
+      // soon instead of waiting for their backoff.
       for (const target of targets.all()) {
         if (!targets.isConnected(target)) sooner(target, now + Math.random() * PAUSE_MIN_MS)
       }
@@ -237,7 +242,8 @@ export function startRedial(
     want: (peer) => {
       const now = performance.now()
       for (const target of targets.want(peer, now + WANTED_MS)) {
-        // An unreachable peer keeps its backoff, no matter how often a connection is requested.
+        // Dial the requested peer at once, unless its last dial failed. Otherwise repeated requests would bypass the
+        // backoff for an unreachable peer.
         if (target.failure === null) sooner(target, now)
       }
       round()
@@ -263,7 +269,7 @@ export function startRedial(
 interface DialBudget<T> {
   /** How many more connections may be opened proactively. */
   readonly room: number
-  /** How many direct dials may be made to peers that are already connected through a relay. */
+  /** How many more dials may start now that try to replace a relayed connection with a direct one. */
   readonly relayedRoom: number
   readonly isRelayed: (target: T) => boolean
   readonly now: number
@@ -275,10 +281,12 @@ export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil'
 ): T[] {
   const isNamed = (target: T): boolean => target.written !== null || target.wantedUntil > now
   const away = absent.filter((target) => !isRelayed(target))
-  // Choose the peers to dial at random, so that no part of a large network becomes isolated.
+  // A node connects to only some of its peers. Pick them at random, because a fixed order could split a large network
+  // into groups that connect only among themselves.
   const others = shuffled(away.filter((target) => !isNamed(target))).slice(0, Math.max(room, 0))
   const relayed = shuffled(absent.filter(isRelayed)).slice(0, Math.max(relayedRoom, 0))
-  // Dial peers without a failed attempt first, because after a power cut the failed ones may still be off.
+  // Among the configured and explicitly requested peers, dial those whose last dial failed last. They may still be
+  // powered off, and would hold up the dials to reachable peers.
   const named = away.filter(isNamed).sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
   return [...named, ...others, ...relayed]
 }

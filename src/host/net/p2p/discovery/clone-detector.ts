@@ -10,8 +10,8 @@ import { pollEvery } from '../../../base/shared-timer.ts'
 import { readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
 
 /**
- * How often to redial a machine that may have a copy of this machine's key. The interval is short enough that the
- * warning about the clone does not expire between dials.
+ * How often to dial a suspected clone, which is a machine with a copy of this machine's private key. The clone warning
+ * expires unless a dial confirms it, so this interval must be shorter than the warning's lifetime.
  */
 const PROBE_MS = 10_000
 const SUSPECTS_MAX = 16

@@ -32,7 +32,7 @@ const PUT_PAUSE_MIN_MS = 1_000
 const PUT_PAUSE_MAX_MS = 60_000
 
 export interface RecordRules {
-  fault(key: string, value: Uint8Array): string | null
+  validate(key: string, value: Uint8Array): string | null
   newest(values: readonly Uint8Array[]): number
 }
 
@@ -45,19 +45,19 @@ export function musterDht(
     protocol: PROTOCOL,
     clientMode: false,
     peerInfoMapper: passthroughMapper,
-    // Make DHT queries wait for a peer. Otherwise the first routing table refresh would find nobody, and the next
-    // refresh would come only much later.
+    // Make DHT queries wait until a peer is connected. Otherwise the query that fills the routing table at startup
+    // would find no peers, and would not be repeated for a long time.
     allowQueryWithZeroPeers: false,
     initialQuerySelfInterval: FIRST_SELF_QUERY_MS,
     querySelfInterval: SELF_QUERY_MS,
     maxInboundStreams: INBOUND_STREAMS_MAX,
     validators: {
       muster: (key, value) => {
-        const why = rules.fault(new TextDecoder().decode(key), value)
+        const why = rules.validate(new TextDecoder().decode(key), value)
         if (why === null) return
         ports.count('network.dht.refused')
-        // Throttle the log, which forged records could flood. The key is the reason, as libp2p does not name the
-        // sender.
+        // Throttle the warning about an invalid DHT record, so that forged records cannot flood the log. The limit
+        // applies per validation error (`why`), because libp2p does not tell us who sent the record.
         if (throttle.mayLog(why, performance.now())) ports.log('warn', 'network.dht.refused', { why })
         throw new Error(why)
       },
@@ -155,7 +155,7 @@ async function put(dht: KadDHT, key: string, value: Uint8Array, ended: AbortSign
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'PUT_VALUE') takers += 1
     }
   } catch {
-    // Ignore the error (no peer yet, or a timeout), because the caller retries.
+    // Storing the DHT record timed out, or no peer is connected yet. Ignore the error, because the caller retries.
   }
   return takers
 }
@@ -177,7 +177,7 @@ function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Ar
           if (values.length === ANSWERS_WANTED) resolve([...values])
         }
       } catch {
-        // On timeout or error, return the values that have arrived so far.
+        // The DHT lookup timed out or failed. Return the values that peers have sent so far.
       }
       resolve([...values])
     }

@@ -27,8 +27,8 @@ export const ipv6Interfaces = (
   interfaces: Interfaces = networkInterfaces(),
 ): string[] =>
   Object.entries(interfaces).flatMap(([name, list = []]) => {
-    // Recognise the mesh interface by its IPv4 address and skip it. With wireguard-go it has an IPv6 link-local
-    // address, and would otherwise pass for a LAN interface.
+    // Skip the mesh interface, which is recognised by having only cluster-internal IPv4 addresses. With wireguard-go it
+    // also has an IPv6 link-local address, so it would otherwise be used for IPv6 mDNS.
     const four = list.filter(({ family }) => family === 'IPv4')
     if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address))))
       return []
@@ -67,8 +67,8 @@ export function sendFromEach(
   send: (socket: multicastDNS.MulticastDNS, sent: () => void) => void,
 ): void {
   for (const address of addresses) {
-    // These sockets only send, because a socket bound to one address receives no multicast. Only the first socket has
-    // multicast loopback, so that this machine does not answer its own query once per interface.
+    // Open a temporary socket to send from this address. Enable multicast loopback only for the first address, so that
+    // this machine receives its own query once, and not once per interface.
     const socket = multicastDNS({ interface: address, loopback: address === addresses[0] })
     // Ignore send errors, because the address may just have been removed.
     socket.on('error', () => undefined)

@@ -19,7 +19,7 @@ export function openIpv6Mdns(links: readonly string[]): multicastDNS.MulticastDN
     bind: false,
     multicast: false,
   })
-  // Ignore errors: the IPv4 socket already reports that the port is in use.
+  // Ignore errors of the IPv6 mDNS socket. If the mDNS port is taken, the IPv4 socket fails too and reports that.
   mdns.on('error', () => undefined)
   socket.bind(MDNS_PORT, () => {
     socket.setMulticastLoopback(false)
@@ -28,7 +28,7 @@ export function openIpv6Mdns(links: readonly string[]): multicastDNS.MulticastDN
       try {
         socket.addMembership(GROUP, `::%${link}`)
       } catch {
-        // The interface has just been removed, or IPv6 was disabled on it.
+        // Skip an interface that cannot join the multicast group: it was just removed, or has IPv6 disabled.
       }
     }
   })

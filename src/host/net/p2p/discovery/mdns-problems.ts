@@ -12,7 +12,8 @@ export function multicastProblem(
   listening: readonly string[],
   interfaces: Interfaces = networkInterfaces(),
 ): HostProblem | null {
-  // Node's `networkInterfaces()` omits interfaces whose link is down.
+  // List the addresses through which mDNS could reach the LAN. The link state needs no check, because Node's
+  // `networkInterfaces()` omits interfaces whose link is down.
   const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
     isVirtualInterface(name) || name === MESH_INTERFACE ? [] : list.filter(({ internal }) => !internal),
   )
@@ -38,7 +39,7 @@ export function multicastProblem(
       severity: 'warning',
       message:
         'muster listens only on loopback addresses: peers that find this machine by mDNS cannot reach it',
-      hint: `listen on an address of the network (muster.listen or --listen), ${PEERS_HINT}`,
+      hint: `listen on a LAN address (muster.listen or --listen), ${PEERS_HINT}`,
     }
   }
   return null

@@ -62,8 +62,9 @@ const NO_LISTENER: MdnsListener = {
 }
 
 /**
- * Decides at random whether to answer an mDNS query, so that about ANSWERS_WANTED nodes answer. A node with few
- * connections assumes that few members are up, and answers with a higher probability.
+ * Decides at random whether to answer an mDNS query, so that about ANSWERS_WANTED of the running nodes answer. The
+ * number of running nodes is estimated as `peers` (the connected ones), or as `members` once this node has so many
+ * connections that it has stopped opening more.
  */
 export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
   random * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
@@ -241,7 +242,8 @@ class MdnsQuerier implements MdnsDiscovery {
 
   async #open(): Promise<void> {
     this.#error = null
-    // Open the current token's socket last, because the kernel delivers unicast packets to the newest socket.
+    // Each network token, old or current, has its own socket on the mDNS port. Open the current token's socket last,
+    // because the kernel delivers unicast responses only to the socket that was bound last.
     for (const [tag, service] of [...this.#former, [this.#tag, this.#service] as const]) {
       await service.start()
       this.#adapt(service, tag)
@@ -263,21 +265,25 @@ class MdnsQuerier implements MdnsDiscovery {
     this.#adapted.set(mdns, six)
     this.#filterIncoming(mdns, tag)
     this.#sendOnAllInterfaces(mdns, six)
-    // On startup @libp2p/mdns queried only the IPv4 default route's interface, so query the others too.
+    // @libp2p/mdns sent its initial query only on the interface of the IPv4 default route. If this machine has other
+    // interfaces, repeat the query on all of them.
     const interfaces = this.#own.ways()
     if (interfaces.four.length > 1 || interfaces.six.length > 0) mdns.query(questionFor(tag))
   }
 
   /**
-   * Filters incoming mDNS packets, which cost a millisecond each and reach every node. Responses from connected peers
-   * are skipped, and only a random share of queries is answered. If no node answered a query, all nodes answer the next
-   * one, because the share is too small when most members are at other sites.
+   * Filters incoming mDNS packets to save CPU time. Responses from connected peers are ignored, and each query is
+   * answered only with some probability. If nobody answered the previous query, this node always answers, because there
+   * may be few other members on this LAN.
    */
   #filterIncoming(mdns: MdnsSocket, tag: string): void {
     let isAnswered = false
     let wasAnswered = false
     let askedAt = Number.NEGATIVE_INFINITY
-    /** The address that sent the last mDNS query. It is used to ignore that machine's response to its own query. */
+    /**
+     * The IP that sent the last mDNS query. A machine also responds to its own query, which must not count as an
+     * answer.
+     */
     let querier = ''
     for (const read of mdns.listeners('response')) {
       mdns.removeListener('response', read)
@@ -291,8 +297,8 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
         const now = performance.now()
-        // A query within DUPLICATE_MS of the last is the same query over the other IP version. Do not count the first
-        // copy as unanswered, because no node has had time to answer it.
+        // Note whether any node answered the previous mDNS query. Skip this if that query came only moments ago,
+        // because it is then the same query arriving over both IPv4 and IPv6, and nobody could have answered yet.
         if (now - askedAt >= DUPLICATE_MS) wasAnswered = isAnswered
         askedAt = now
         isAnswered = false
@@ -339,7 +345,7 @@ class MdnsQuerier implements MdnsDiscovery {
   #scheduleQuery(): void {
     const pause = this.#pause * (0.75 + Math.random() / 2)
     this.#timer = setTimeout(() => {
-      // Skip this query if another node sent one recently, because all nodes receive the responses.
+      // Skip this mDNS query if another node sent one recently. Responses are multicast, so we received them too.
       if (performance.now() - this.#askedAt >= this.#pause / 2) {
         this.#service.mdns?.query(questionFor(this.#tag))
       }

@@ -1,15 +1,17 @@
 /** Saves peer addresses to disk, so that a restarted daemon finds its peers without mDNS or configured addresses. */
-import { readFile } from 'node:fs/promises'
+
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../../base/files/durable-file.ts'
+import { readJsonFile } from '../../../base/files/json.ts'
 import type { KnownPeer } from '../dialling/peer-store.ts'
 
 const FILE = 'peers.json'
 /** How often peer addresses are saved. Addresses that are lost in a crash are learned again from other peers. */
 const WRITE_MS = 60_000
 /**
- * Peer addresses are first saved after this short delay, because a daemon that restarts without them may find no peers.
+ * The delay from startup until peer addresses are first saved to disk. It is short, so that a daemon that restarts soon
+ * afterwards can already use the saved addresses to find its peers.
  */
 const FIRST_WRITE_MS = 5_000
 
@@ -17,13 +19,8 @@ const schema = z.array(
   z.strictObject({ id: z.string().max(128), addresses: z.array(z.string().max(256)).max(64) }),
 )
 
-export async function readRememberedPeers(directory: string): Promise<readonly KnownPeer[]> {
-  try {
-    return schema.parse(JSON.parse(await readFile(join(directory, FILE), 'utf8')))
-  } catch {
-    return []
-  }
-}
+export const readRememberedPeers = (directory: string): readonly KnownPeer[] =>
+  readJsonFile(join(directory, FILE), schema) ?? []
 
 export interface PeersFile {
   stop(): Promise<void>
@@ -38,7 +35,7 @@ export function keepPeersFile(directory: string, known: () => readonly KnownPeer
       await writeDurably(join(directory, FILE), text)
       written = text
     } catch {
-      // Ignore write errors: the state store already reports disk problems.
+      // Ignore a failure to save the peer addresses. A disk problem is reported when the node's state file is saved.
     }
   }
   const first = setTimeout(() => void write(), FIRST_WRITE_MS)

@@ -1,7 +1,7 @@
 /**
- * Reports high-latency peers to the core. A slow ping alone proves nothing, because a busy daemon may stall for a
- * second. It must be confirmed by the kernel's TCP round-trip time (which for a relayed connection covers only the hop
- * to the relay), by a slow direct mesh path, or by slow pings over several minutes.
+ * Reports high-latency peers to the core state machine. One slow ping is not enough, because the peer's daemon may just
+ * be busy. High latency must be confirmed by the kernel's TCP round-trip time (which for a relayed connection covers
+ * only the hop to the relay), by probes over a direct WireGuard path, or by slow pings over several minutes.
  */
 import type { Connection } from '@libp2p/interface'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
@@ -35,7 +35,7 @@ export interface FarPeers {
 
 interface FarPeersOptions {
   readonly connections: Pick<Connections, 'to' | 'peers'>
-  readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'look'>
+  readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'pingNow'>
   meshMs(peer: string): number | null
   tell(far: readonly FarPeer[]): void
 }
@@ -68,8 +68,8 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
-    // The round trip from the relay to the peer is at most `pingMs - toRelayMs`. By the triangle inequality, a direct
-    // round trip to the peer takes at least `toRelayMs` minus that time.
+    // The ping travelled through the relay, so the leg from the relay to the peer took at most `pingMs - toRelayMs`. By
+    // the triangle inequality, a direct path takes at least our time to the relay minus that leg.
     const leastMs = toRelayMs - (pingMs - toRelayMs)
     return leastMs > NEAR_MS ? leastMs : null
   }
@@ -87,7 +87,7 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
 
   const measure = async (peer: string): Promise<void> => {
     const connection = connections.to(peer)
-    if (connection !== null) await evaluate(peer, connection, await roundTrips.look(connection))
+    if (connection !== null) await evaluate(peer, connection, await roundTrips.pingNow(connection))
   }
 
   // Recheck the peers' latency periodically. This adds no pings, because it uses the cached round-trip times.

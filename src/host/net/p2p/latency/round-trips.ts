@@ -34,7 +34,7 @@ export class RoundTrips<Target extends object> {
   }
 
   /** Pings now and returns the minimum of the recent samples, or Infinity if there are none. */
-  async look(target: Target): Promise<number> {
+  async pingNow(target: Target): Promise<number> {
     const known = this.#knownOf(target, performance.now())
     await Promise.race([this.#measured(target, known), sleep(ANSWER_MS, undefined, { ref: false })])
     return Math.min(...known.samples)
@@ -51,7 +51,8 @@ export class RoundTrips<Target extends object> {
     known.awaited ??= this.#ping(target)
       .then(
         () => addSample(known, begunAt, performance.now()),
-        // The ping failed because the connection is closing or a firewall drops mesh traffic.
+        // If the ping fails, record no sample and retry later. The connection may be closing, or a firewall may drop
+        // mesh traffic.
         () => {
           known.nextAt = performance.now() + UNANSWERED_MS
         },
@@ -68,7 +69,8 @@ function addSample(known: Samples, begunAt: number, now: number): void {
   known.samples.push(sample)
   if (known.samples.length > SAMPLES_MAX) known.samples.shift()
   const shortest = Math.min(...known.samples)
-  // Ignore jitter, so that displayed values and derived timeouts stay stable.
+  // Update the reported round-trip time (`told`) only after a significant change. Otherwise jitter would keep changing
+  // the status output and the timeouts that are derived from this value.
   if (known.told === null || differs(shortest, known.told)) known.told = shortest
   const isSettled = known.samples.length === SAMPLES_MAX && !differs(sample, known.told)
   known.nextAt = now + (isSettled ? STABLE_MS : SOON_MS)

@@ -8,8 +8,8 @@ const SAMPLE_MS = 100
 /** Sampling intervals with fewer datagrams than this are ignored, because other work dominates their CPU time. */
 const DATAGRAMS_MIN = 100
 /**
- * The upper limit for the estimated CPU time per relayed datagram, because unrelated work inflates the measurements.
- * The value is the cost on a slow machine.
+ * The cap on the estimated CPU time for relaying one datagram, set to the real cost on a slow machine. The estimate is
+ * based on the whole thread's CPU time, so unrelated work could otherwise inflate it without limit.
  */
 const COST_MAX_MS = 0.2
 const INITIAL_COST_MS = 0.02

@@ -7,16 +7,19 @@ export const RELAYED_MAX = 256
 /** The CPU time per second that relaying may use. The rest is reserved for this machine's heartbeats and consensus. */
 const WORK_MS_PER_SECOND = 500
 const WORK_MS_AT_ONCE = 50
-/** The measured CPU time of a send is doubled, because receiving costs as much but cannot be measured. */
+/**
+ * The total CPU cost of relaying data, as a multiple of the time measured for sending it. Receiving the data costs
+ * about as much as sending it, but cannot be measured.
+ */
 const WORK_PER_SENDING = 2
 /** The relay bandwidth guaranteed to each pair of machines, so that their heartbeats do not wait behind downloads. */
 const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
 const GUARANTEED_BURST = 128 * 1024
 
 export interface RelayShare {
-  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link turn} before sending more. */
+  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link waitForBudget} before sending more. */
   passed(bytes: number, sendingMs: number): boolean
-  turn(): Promise<void>
+  waitForBudget(): Promise<void>
   /** Whether the relay's CPU budget allows forwarding a datagram. If not, the caller drops the datagram. */
   mayPass(bytes: number): boolean
 }
@@ -38,7 +41,7 @@ export class RelayBudget {
         const debtMs = this.#work.spend(sendingMs * WORK_PER_SENDING, now)
         return own.take(bytes, now) || (debtMs === 0 && this.#waiting.size === 0)
       },
-      turn: () =>
+      waitForBudget: () =>
         new Promise((resolve) => {
           if (this.#waiting.size === 0) this.#next()
           this.#waiting.set(pair, [...(this.#waiting.get(pair) ?? []), resolve])

@@ -14,20 +14,24 @@ const HEAD_START_MS = 1_000
  * slow on a busy machine and a relayed connection would add more load.
  */
 const HANDSHAKE_MS = 10_000
-/** The machine with the larger ID waits this much longer, so that both do not request a relay simultaneously. */
+/**
+ * When two machines lose their connection, the one with the larger node ID waits this much longer before it tries a
+ * relay. Otherwise both would open a relayed connection at the same time.
+ */
 const LARGER_ID_WAITS_MS = 1_500
 const PAUSE_MIN_MS = 1_000
 const PAUSE_MAX_MS = 30_000
 /** The retry delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 4
 /**
- * The maximum backoff for relay requests grows by this much per unreachable peer, so that 50 such peers cause less than
- * one request per second. Slow retries suffice, because most of these peers are off and will dial when they boot.
+ * With many unreachable peers, the maximum delay between attempts to reach each through a relay is this value times
+ * their number, which bounds the total request rate. Long delays do little harm, because most such peers are powered
+ * off and will dial us when they boot.
  */
 const PAUSE_PER_TARGET_MS = 5_000
 /**
- * The upper limit of the backoff for relay requests, however many peers are unreachable. A limit is needed, because
- * only these retries reconnect the machines after a network partition.
+ * The longest delay between attempts to reach a peer through a relay, however many peers are unreachable. It bounds how
+ * long machines stay disconnected after a network partition has ended.
  */
 const PAUSE_OF_MANY_MAX_MS = 5 * 60_000
 /** How many relayed connections a node opens proactively. Without a limit, relay load would grow quadratically. */
@@ -102,7 +106,8 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       return isAnyAway()
     },
     ROUND_MS,
-    // Even when idle, poll often enough to notice a lost peer by the time that a relay should be tried.
+    // The polling interval while all peers are connected. A relay is first tried HEAD_START_MS after a peer
+    // disconnects, so a longer interval would delay that attempt.
     HEAD_START_MS,
   )
 }

@@ -13,8 +13,8 @@ import { relayOf } from './relayed-connection.ts'
 
 const ROUND_MS = 5_000
 /**
- * The maximum backoff for asking members to take over a relayed connection. It is long, because the answers rarely
- * change until another member connects.
+ * The maximum delay between searches for a cluster member that can replace a rendezvous server as the relay to a peer.
+ * It can be long, because a newly connected member triggers a search at once.
  */
 const PAUSE_MAX_MS = 5 * 60_000
 const COMPARE_MS = 30_000

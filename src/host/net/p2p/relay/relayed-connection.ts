@@ -25,7 +25,8 @@ export class RelayedConnection extends AbstractMultiaddrConnection {
     super({ remoteAddr, direction: stream.direction, log: stream.log.newScope('relayed') })
     this.#stream = stream
     stream.addEventListener('message', ({ data }) => this.onData(data))
-    // Forward `drain` only if the underlying stream is really writable (see `drained` in backpressure.ts).
+    // libp2p emits `drain` when the whole connection becomes writable, even if this stream's send window is still full.
+    // Pass the event on only if this stream can take more data.
     const pass = (): void => {
       if (!stream.writableNeedsDrain) this.onMuxerDrain()
     }

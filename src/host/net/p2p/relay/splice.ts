@@ -25,7 +25,7 @@ function forward(from: Stream, to: Stream, share: RelayShare): void {
   const fail = (error: unknown): void => to.abort(asError(error))
   const wait = async (mayGoOn: boolean): Promise<void> => {
     await drained(to, STALL_MS)
-    if (!mayGoOn) await share.turn()
+    if (!mayGoOn) await share.waitForBudget()
     if (from.readStatus === 'paused') from.resume()
   }
   from.addEventListener('message', ({ data }) => {

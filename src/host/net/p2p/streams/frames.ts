@@ -106,7 +106,7 @@ export class Frames {
     if (this.stream.status === 'open' && this.stream.readStatus === 'readable') this.stream.pause()
   }
 
-  /** Resumes a paused stream when its buffer runs low, so that the reader can receive the rest of a partial frame. */
+  /** Resumes a stream that was paused for backpressure, once the buffered data has fallen below the low-water mark. */
   #resume(): void {
     const { status, readStatus } = this.stream
     if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused')

@@ -19,8 +19,8 @@ import { SendQueue } from './send-queue.ts'
 
 export const MESSAGE_PROTOCOL = '/muster/2'
 /**
- * The accepted message protocols. `/muster/1` is kept so that machines running muster version 0536c11 can be told that
- * a cluster already exists (see release-compatibility.ts).
+ * The libp2p protocols for cluster messages. The old `/muster/1` is still accepted, so that a machine running the early
+ * build 0536c11 can be told that a cluster already exists (see release-compatibility.ts).
  */
 export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
@@ -92,7 +92,7 @@ export async function startMessages({
     try {
       ports.onMessage(nodeId(peer), bytes)
     } catch (error) {
-      // An exception in the local handler is not the peer's fault, so keep the stream open.
+      // Our own message handler threw. Log the error but keep the stream open, because the peer is not at fault.
       ports.count('network.handler.failed')
       ports.log('error', 'network.handler.failed', { peer, message: asError(error).message })
     }
@@ -101,8 +101,8 @@ export async function startMessages({
   const receive = async (stream: Stream, connection: Connection): Promise<void> => {
     const peer = connection.remotePeer.toString()
     const allowance = allowanceOf(peer)
-    // When the peer opens a new stream, stop waiting for it to acknowledge earlier messages, because they may have been
-    // lost with an earlier connection.
+    // Treat a new stream from the peer as an acknowledgement of all messages that we sent. They may have been lost with
+    // a previous connection, and waiting for their acknowledgement would make the new connection time out.
     liveness.heard(peer, true, performance.now())
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
@@ -130,7 +130,8 @@ export async function startMessages({
     const { open } = channel
     if (open?.connection === connection && open.stream.status === 'open') return open.stream
     channel.open = null
-    // Both ends now prefer another connection. Closing the old stream gracefully still delivers its buffered data.
+    // The previous message stream has ended, or is on a connection that is no longer the preferred one. Close the
+    // stream instead of aborting it, so that its buffered messages are still delivered.
     open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
     const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
     const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
@@ -145,7 +146,9 @@ export async function startMessages({
     for (let i = 0; i < expired; i++) ports.count('network.queue.expired')
   }
 
-  /** Closes an unresponsive connection, which is what triggers redialling. */
+  /**
+   * Logs that a connection is unresponsive, and closes it by calling `end`. Closing it causes the peer to be redialled.
+   */
   const closeDead = (peer: string, end: () => void): void => {
     warn('network.connection.silent', peer)
     end()
@@ -177,7 +180,7 @@ export async function startMessages({
       if (reason instanceof UnreachablePeerError) {
         closeDead(peer, () => connections.abort(peer, reason))
       } else if (connection?.status === 'open') {
-        // The connection is open but rejects streams, so the remaining frames would fail too.
+        // Sending failed although the connection is open. Drop the peer's queued messages, which would fail too.
         while (outbox.take() !== undefined) ports.count('network.queue.dropped')
       }
     } finally {
@@ -207,7 +210,8 @@ export async function startMessages({
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()
       closeDead(peer, () => connection.abort(reason))
-      // If the peer has another connection, send a keepalive on it to replace acknowledgements lost on the dead one.
+      // The peer may be waiting for an acknowledgement that was lost with the dead connection. If we have a second
+      // connection to the peer, acknowledge there with an empty frame, or the peer would close that connection too.
       if (connections.to(peer) !== null) send(peer, EMPTY)
     }
     for (const peer of liveness.owed(now)) send(peer, EMPTY)

@@ -44,15 +44,16 @@ export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TE
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
   const text = env.get(TRIES) ?? ''
   const left = /^\d{1,3}$/.test(text) ? Number(text) : null
-  // If a boot left the counter unchanged, the machine uses Kairos' own GRUB configuration, which counts no boots.
+  // muster's GRUB configuration decrements the number of remaining attempts at each boot. If the number is still at its
+  // maximum after a boot, the machine uses Kairos' own GRUB configuration, which does not count attempts.
   return isBooted && left === TRIES_MAX ? null : left
 }
 
 const ACTIVE = 'muster_active'
 const PASSIVE = 'muster_passive'
-/** The variable that records which slot last booted as a fallback. Only muster reads it. */
+/** The GRUB environment variable in which muster records which slot last booted as a fallback. GRUB ignores it. */
 const STOOD_IN = 'muster_stood_in'
-/** The boot counter value that leaves one attempt, because GRUB skips a slot after three failed boots. */
+/** The failed-boot count that leaves a slot exactly one more attempt. GRUB skips a slot after three failed boots. */
 const ONE_BOOT_LEFT = '2'
 
 export interface AfterBoot {
@@ -62,11 +63,12 @@ export interface AfterBoot {
 }
 
 /**
- * Decides, after a successful boot, how to update the boot counters and whether to reboot.
+ * Decides, after a successful boot, how to update GRUB's counters of failed boots and whether to reboot.
  *
- * GRUB cannot tell three power cuts from three kernel panics, so a fallback slot reboots once to retry the normal
- * system. If the fallback slot boots a second time, it keeps running and leaves one attempt for the next boot. The
- * passive slot never retries after the recovery slot has, because the two could otherwise alternate forever.
+ * GRUB falls back to the passive or recovery slot after three failed boots, but those may have been mere power cuts.
+ * After the first fallback, muster therefore reboots to retry the active slot. After a second fallback, the machine
+ * keeps running, and the active slot gets one attempt at the next boot. A fallback to the passive slot that follows a
+ * fallback to recovery causes no reboot, because the machine could otherwise alternate between the two forever.
  */
 export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env: GrubEnv): AfterBoot {
   const stoodIn = env.get(STOOD_IN)
@@ -76,7 +78,8 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
     return { changes, isAgain: stoodIn === undefined }
   }
   if (slot === 'passive') return { changes: { [PASSIVE]: null, [STOOD_IN]: null }, isAgain: false }
-  // When GRUB falls back to recovery, it already leaves each slot one attempt, so the counters stay unchanged.
+  // After a fallback to the recovery slot, muster need not adjust the counters of failed boots. GRUB has already set
+  // them so that the active and passive slots each get one more attempt.
   if (slot === 'recovery' && fell !== undefined)
     return { changes: { [STOOD_IN]: slot }, isAgain: stoodIn !== slot }
   return { changes: {}, isAgain: false }

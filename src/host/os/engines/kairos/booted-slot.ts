@@ -30,7 +30,7 @@ const FILES: readonly (readonly [string, KairosSlot])[] = [
 export function bootedSlot(commandLine: string): KairosSlot | null {
   const words = commandLine.trim().split(/\s+/)
   const image = words.findLast((word) => /^(cos-img\/filename|rd\.live\.squashimg)=/.test(word))
-  // Compare only the file name, because dracut live systems pass the directory in a separate option.
+  // Identify the slot by the image's file name without its directory, because `rd.live.squashimg` has no directory.
   const file = image?.split(/[=/]/).at(-1)
   return FILES.find(([name]) => name === file)?.[1] ?? null
 }

@@ -124,7 +124,7 @@ export class KairosEngine implements SlotEngine {
         Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)),
       )
     })
-    // Run the user's hooks only after the space check passes, because a failing check is retried indefinitely.
+    // Run the user's hooks after the disk space check, so that they do not run again each time that check fails.
     await this.#stages.before()
     await this.#disk.writable(async () => {
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
@@ -181,8 +181,8 @@ export class KairosEngine implements SlotEngine {
     const uuid = uuidOfDigest(digest)
     const isSame = record.armed?.attempt === attempt
     const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
-    // An earlier call may already have moved the image to active.img. If that copy failed to boot and the image has
-    // been staged again, replace active.img with the newly staged copy.
+    // An earlier call may already have installed the image as active.img. Install the image again only if it failed to
+    // boot and has since been staged again.
     const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
     const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
@@ -243,7 +243,7 @@ export class KairosEngine implements SlotEngine {
     const running = displacedIn(record, bootId)
     const displaced = running === null ? null : { bootId, uuid: running.uuid }
     await this.#disk.writable(async () => {
-      // After this write, GRUB boots the previous image regardless of the boot counters.
+      // Make the previous image GRUB's default first, so that the rollback takes effect even if the later writes fail.
       await this.#bootNext(assessment.ENTRY_PASSIVE)
       await this.#setEnv(this.#layout.assessment, assessment.settled())
       await this.#write({
@@ -275,14 +275,14 @@ export class KairosEngine implements SlotEngine {
    * @returns whether the machine should reboot to try its normal system once more
    */
   async cameUp(): Promise<boolean> {
-    const { assessment: path, fault } = this.#layout
+    const { assessment: path, bootError } = this.#layout
     const booted = await this.#booted()
     const env = await this.#env(path)
     const { changes, isAgain } = assessment.afterBoot(booted, env)
     await this.#assess(env, changes)
     const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
-    if (isNormalBoot && (await this.#disk.size(fault)) !== null)
-      await this.#disk.writable(() => this.#disk.remove(fault))
+    if (isNormalBoot && (await this.#disk.size(bootError)) !== null)
+      await this.#disk.writable(() => this.#disk.remove(bootError))
     return isAgain
   }
 
@@ -297,15 +297,15 @@ export class KairosEngine implements SlotEngine {
     if (own === null)
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'this command works only in the recovery system of a disk from `muster image make`',
+        'this command works only in the recovery system, on a machine installed from a `muster image make` image',
         'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
     const { slot: next, once } = nextOf(facts)
     if (once)
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
-        'cannot repair the system, because the next boot is a trial of a new image, or uses a one-time boot entry',
-        'run `reboot` first: if that boot fails, the machine falls back by itself',
+        'cannot repair the system while a trial boot or another one-time boot is scheduled',
+        'run `reboot` to complete the scheduled boot first; if that boot fails, the machine falls back automatically',
       )
     const slot = next === 'passive' ? next : 'active'
     await this.#disk.writable(async () => {
@@ -383,7 +383,7 @@ export class KairosEngine implements SlotEngine {
     if (free >= needed) return
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${on} has ${mebibytes(free)} MiB free, the image needs ${mebibytes(needed)}`,
+      `${on} has ${mebibytes(free)} MiB free, but the image needs ${mebibytes(needed)} MiB`,
       'free some space on that partition, or use a smaller image; the slots are unchanged',
     )
   }
@@ -473,7 +473,7 @@ function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly u
   return ended?.displaced?.bootId === bootId ? ended.displaced : null
 }
 
-/** Returns whether the last upgrade installed this image and was rolled back, even if the image is running now. */
+/** Returns whether the image belongs to the last upgrade and was rolled back. The image may still be running. */
 const isRolledBack = ({ ended }: SlotRecord, uuid: string): boolean =>
   ended?.how === 'rolled-back' && uuidOfDigest(ended.digest) === uuid
 
@@ -506,7 +506,10 @@ function trialOf({
   return running === armed.uuid && booted.slot === 'active' ? of(true) : null
 }
 
-/** Returns the upgrade attempt that can be rolled back, as long as the passive slot holds the previous image. */
+/**
+ * Returns the attempt number of the upgrade that installed the running image, if that upgrade can be rolled back.
+ * Returns null otherwise, for example if the passive slot no longer holds the previous image.
+ */
 function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): number | null {
   const { ended, armed } = record
   if (ended === null || armed !== null || booted.slot !== 'active' || running !== uuidOfDigest(ended.digest))

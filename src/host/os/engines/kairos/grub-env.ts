@@ -39,7 +39,7 @@ export function formatEnvBlock(env: GrubEnv, size = ENV_BLOCK_BYTES): Uint8Array
     throw new SlotError(
       'MUSTER_E_SLOT_IO',
       `GRUB’s environment block has room for ${BLOCKS_MAX * ENV_BLOCK_BYTES} bytes, but the variables need ${length}`,
-      'remove unused variables: `grub-editenv FILE list`, `grub-editenv FILE unset NAME`',
+      'list the variables with `grub-editenv FILE list`, and remove unused ones with `grub-editenv FILE unset NAME`',
     )
   }
   return Buffer.from(text.padEnd(blocks * ENV_BLOCK_BYTES, '#'), 'latin1')

@@ -56,7 +56,7 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
   if (!isAsked || (await hasName(image, BOOT_ARGS))) return
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `the image has no ${BOOT_ARGS}, and this machine’s GRUB reads the kernel’s command line from there`,
+    `the image has no ${BOOT_ARGS}, which this machine’s GRUB needs for the kernel command line`,
     'build the image from a Kairos image (kairos-init writes that file); the slots are unchanged',
   )
 }
@@ -68,7 +68,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
   const queue = new SerialQueue()
   let isWriting = false
   const forget: (() => void)[] = []
-  /** Runs operations one at a time, because each operation unmounts the disk when it finishes. */
+  /** Runs an action with the disk mounted. Actions are queued, or one could unmount the disk while another uses it. */
   const during: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
   const cached = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()

@@ -22,7 +22,7 @@ export interface KairosLayout {
   readonly grubenv: string
   readonly record: string
   /** The file in which the initrd records why the last boot failed. */
-  readonly fault: string
+  readonly bootError: string
 }
 
 /** The mount points of the Kairos partitions. COS_RECOVERY is mounted only while it is updated. */
@@ -47,6 +47,6 @@ export function layoutOf({ state, oem, recovery }: Record<keyof typeof KAIROS_PA
     assessment: join(state, 'boot_assessment'),
     grubenv: join(oem, 'grubenv'),
     record: join(state, 'muster/slots.json'),
-    fault: join(state, 'muster/boot-fault'),
+    bootError: join(state, 'muster/boot-fault'),
   }
 }

@@ -25,7 +25,7 @@ export const recordSchema = z.strictObject({
       attempt: attemptSchema,
       digest: imageDigestSchema,
       uuid: uuidSchema,
-      /** The kernel's boot ID when the trial boot was scheduled. While that ID is current, the reboot is pending. */
+      /** The kernel's boot ID when the trial boot was scheduled. A different ID means that the machine has rebooted. */
       bootId: bootIdSchema,
       /** The slot and image that were running when the trial boot was scheduled. */
       from: z.strictObject({ slot: z.string().max(64), uuid: uuidSchema.nullable() }),

@@ -207,10 +207,12 @@ export async function whileMounted<T>(
 }
 
 /**
- * Freezes the file system to flush its journal, which boot loaders do not replay (Linux: fs/ext4/super.c, ext4_freeze).
- * If the freeze fails, a power cut in the next few seconds may pair an old kernel with a new image for one boot. One
- * shell runs both commands, so that the file system is unfrozen even if the daemon is killed. The long options are used
- * because BusyBox accepts no others.
+ * Freezes and unfreezes the file system to flush its journal (Linux: fs/ext4/super.c, ext4_freeze). GRUB does not
+ * replay the journal, but Linux does. Without the flush, a power cut in the next few seconds could therefore make GRUB
+ * load the old image's kernel while Linux mounts the new image.
+ *
+ * One shell runs both commands, so that the file system is unfrozen even if the daemon is killed. BusyBox's fsfreeze
+ * accepts only long options.
  */
 async function checkpoint(mountPoint: string): Promise<void> {
   const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'

@@ -65,7 +65,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw loginRequired(host)
       if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
-      // The token may have expired. Retry without it, because Harbor only offers a new token to anonymous requests.
+      // The registry rejected the cached token, which may have expired. Retry without a token, because the Harbor
+      // registry says where to get a new token only in response to an anonymous request.
       if (authorizations.delete(host)) continue
       renewed.add(host)
       authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', scope))
@@ -95,8 +96,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
     throw new RegistryError(
       bearer === undefined
-        ? `the registry offers no login with a name and a password (${offers.slice(0, 100)})`
-        : `the registry’s tokens come from ${redactedUrl(realm)}, which is not an https URL`,
+        ? `the registry does not support password authentication (${offers.slice(0, 100)})`
+        : `the registry’s token endpoint ${redactedUrl(realm)} is not an https URL`,
       true,
     )
   }
@@ -111,11 +112,12 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       if (statusCode === 429) throw httpError(response)
       if (basic === null && [401, 403].includes(statusCode)) throw loginRequired(host)
-      const why = `${redactedUrl(url.href)} did not give a token (HTTP status ${statusCode})`
+      const why = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
       throw new RegistryError(why, FINAL_STATUS.has(statusCode))
     }
     const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
-    if (!token.success) throw new RegistryError(`${redactedUrl(url.href)} did not give a token`, true)
+    if (!token.success)
+      throw new RegistryError(`${redactedUrl(url.href)} did not return an access token`, true)
     return token.data
   }
 
@@ -175,7 +177,7 @@ export const LIMITED = 'too many requests'
 
 function httpError({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
   const reasons: Readonly<Record<number, string>> = {
-    401: 'it rejects the credentials',
+    401: 'the registry rejects the credentials',
     403: 'access is denied',
     404: 'there is no such image',
     429: LIMITED,

@@ -55,7 +55,7 @@ export function requireSmall(descriptor: OciDescriptor, name: string): OciDescri
   if (descriptor.size <= DOCUMENT_BYTES_MAX) return descriptor
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `${name} has a manifest or configuration of ${descriptor.size} bytes, which is too large`,
+    `the manifest or configuration of ${name} is too large (${descriptor.size} bytes)`,
     'check the image source; the slots are unchanged',
   )
 }

@@ -27,7 +27,8 @@ export function parseChallenges(header: string): AuthChallenge[] {
     const text = element.trim()
     if (text === '') continue
     const { scheme, name, value } = (WITH_VALUE.exec(text) ?? PART.exec(text))?.groups ?? {}
-    // Start a new map after a malformed element too, so that later parameters do not join the previous scheme.
+    // Start a new parameter map at each authentication scheme, and also at a malformed part of the header. Otherwise
+    // the parameters after the malformed part would be attributed to the previous scheme.
     if (scheme !== undefined || name === undefined) parameters = new Map()
     if (scheme !== undefined) challenges.push({ scheme: scheme.toLowerCase(), parameters })
     if (name !== undefined && value !== undefined) parameters.set(name.toLowerCase(), unquoted(value))

@@ -47,7 +47,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const hosts = mirror === null ? [registry] : [mirror, registry]
   const send = authenticatedRequests({ registries, caFile, env, signal })
 
-  /** The query string that tells a mirror which upstream registry is meant. containerd sends the same. */
+  /** The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd. */
   const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
 
   const withoutDamagedMirror = async <T>(action: () => Promise<T>): Promise<T> => {
@@ -220,7 +220,7 @@ const unreachable = (what: string, failure: RegistryError): SlotError =>
     'MUSTER_E_SLOT_SOURCE',
     `cannot get ${what}: ${failure.message}`,
     failure.message.includes(LIMITED)
-      ? 'the registry is rate-limiting requests: log in there, set a mirror (os.registries), or try again later; muster then resumes the download'
+      ? 'the registry is rate-limiting requests: try again later to resume the download. To avoid the limit, configure credentials or a mirror in os.registries'
       : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then resumes the download',
     { cause: failure },
   )

@@ -42,7 +42,7 @@ function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 's
     },
   })
   return async (days: number): Promise<string | undefined> => {
-    await renewal.look(Date.now() + days * DAY_MS)
+    await renewal.reconcile(Date.now() + days * DAY_MS)
     return asked.shift()
   }
 }

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { KubernetesApiError } from '../../../../../src/host/distribution/kubernetes/api.ts'
 import {
   isForKubelet,
   labelsAndTaintsFor,
@@ -7,8 +8,9 @@ import {
   labelPatch,
   parseTaint,
   setExternalIp,
+  syncLabelsAndTaints,
 } from '../../../../../src/host/distribution/kubernetes/nodes/sync-labels.ts'
-import { plainNode } from '../../k3s/fixtures.ts'
+import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
 describe('labels and taints', () => {
   const rules = [
@@ -66,6 +68,19 @@ describe('labels and taints', () => {
   })
 
   const NODE = plainNode('edge-1', false)
+
+  it('never overwrite the taints of a Node that has changed since it was read', async () => {
+    const order = k3sOrder({ settings: { ...k3sOrder().settings, rules } })
+    const patchNode = async (_: string, { metadata }: { metadata?: { resourceVersion?: string } }) => {
+      if ((metadata?.resourceVersion ?? '2') !== '2')
+        throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'the object has been modified', 409)
+    }
+    const stale = { ...NODE, resourceVersion: '1' }
+    const current = { ...NODE, name: 'edge-2', resourceVersion: '2' }
+    const needsOnlyLabels = { ...stale, name: 'core-1' }
+    const changed = await syncLabelsAndTaints(order, [stale, current, needsOnlyLabels], { patchNode })
+    expect(changed).toEqual(['edge-2', 'core-1'])
+  })
 
   it('of a Node follow the rules, and people’s own stay', () => {
     const node = {

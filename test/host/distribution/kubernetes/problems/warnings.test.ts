@@ -74,7 +74,7 @@ describe('certificates that the program made at its start', () => {
   it('that are too old are not taken for a wrong clock alone', () => {
     const said = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
     expect(clockSkew('k3s', `${said} after 2026-01-01T00:00:00Z`).hint).toContain(
-      'renews them when it starts',
+      'To renew the certificates, restart',
     )
     expect(clockSkew('k3s', `${said} before 2026-01-03T00:00:00Z`).hint).toContain('set the clocks')
   })
@@ -85,7 +85,7 @@ describe('a backup of another token', () => {
     await ran('v1.24.9+k3s1')
     const paths = pathsIn(root)
     writeFileSync(paths.serverToken, 'K10ab::server:own\n')
-    expect(() => checkTokenCanChange(paths, 'other')).toThrow('cannot replace that')
+    expect(() => checkTokenCanChange(paths, 'other')).toThrow('is too old to switch the restored data')
     expect(() => checkTokenCanChange(paths, 'own')).not.toThrow()
     await ran('v1.33.10+k3s1')
     expect(() => checkTokenCanChange(paths, 'other')).not.toThrow()

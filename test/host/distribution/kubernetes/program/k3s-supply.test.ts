@@ -129,7 +129,7 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
     },
     origin: { caFile: null, env: {} },
     bundled: () => made.bundled,
-    askHoldings: (request, whom) =>
+    queryVersions: (request, whom) =>
       Promise.all(
         others()
           .filter(({ order }) => whom === 'members' || order.role === 'server')
@@ -137,7 +137,7 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
             id: order.self.id,
             name: order.self.name,
             isServer: order.role === 'server',
-            holding: isSilent ? null : await supply.holding(request),
+            versionReport: isSilent ? null : await supply.versionReport(request),
           })),
       ),
   }
@@ -290,7 +290,7 @@ describe('a cluster that runs', () => {
     await gets(a, OLDER)
     await found(a)
     const ask = (version: string, isStuck: boolean) =>
-      a.supply.holding({ arch: OTHER_ARCH, version, isStuck })
+      a.supply.versionReport({ arch: OTHER_ARCH, version, isStuck })
     await ask(OLDER, false)
     await ask(LATER, true)
     expect(a.supply.kept(a.order)).toEqual([])

@@ -31,7 +31,7 @@ it('an agent starts anew once a backup has brought another authority', async () 
   const state = temporary()
   const why = (clusterId: string): string | null => {
     const wanted = { machine: MACHINE, target: STARTED.target, version: null, started: STARTED, alike: [] }
-    const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, answers: () => true }
+    const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, hasStalePods: false, answers: () => true }
     const found = { ...lastStart(state), ...now }
     return restartReason(k3sOrder({ role: 'agent', clusterId }), wanted, null, found)
   }
@@ -47,7 +47,14 @@ it.each([
   ['has found no server for a minute', 60_000, 'it connects through another server now'],
 ])('an agent whose first server is gone, and that %s', (_what, sinceReadyMs, why) => {
   const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
-  const found = { started: STARTED, authority: null, hasLog: false, isCutOff: false, answers: () => true }
+  const found = {
+    started: STARTED,
+    authority: null,
+    hasLog: false,
+    isCutOff: false,
+    hasStalePods: false,
+    answers: () => true,
+  }
   const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
   const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
   expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)

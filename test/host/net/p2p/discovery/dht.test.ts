@@ -17,13 +17,13 @@ const SOON = { timeout: 120_000, interval: 50 }
 
 /** Good values are `term N`. */
 const rules: RecordRules = {
-  fault: (key, value) => (key === KEY && text(value).startsWith('term ') ? null : 'forged'),
+  validate: (key, value) => (key === KEY && text(value).startsWith('term ') ? null : 'forged'),
   newest: (values) => {
     const terms = values.map((value) => Number(text(value).slice(5)))
     return terms.indexOf(Math.max(...terms))
   },
 }
-const credulous: RecordRules = { fault: () => null, newest: () => 0 }
+const credulous: RecordRules = { validate: () => null, newest: () => 0 }
 
 const start = (known: readonly TestPeer[] = [], judge: RecordRules = rules): Promise<TestPeer> =>
   peers.start({ dht: true, rules: judge, peers: known.map(({ address }) => address) })

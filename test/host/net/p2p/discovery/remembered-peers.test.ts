@@ -17,21 +17,21 @@ describe('remembered peers', () => {
   it('are what the network knew when the daemon ended', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
     await keepPeersFile(directory, () => known).stop()
-    expect(await readRememberedPeers(directory)).toEqual(known)
+    expect(readRememberedPeers(directory)).toEqual(known)
   })
 
   it('stay when the next run finds nobody', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
     await keepPeersFile(directory, () => known).stop()
     await keepPeersFile(directory, () => []).stop()
-    expect(await readRememberedPeers(directory)).toEqual(known)
+    expect(readRememberedPeers(directory)).toEqual(known)
   })
 
   it.each(['', '{', '[{"id":1}]', '[{"id":"a","addresses":["b"],"more":1}]'])(
     'are none where the file holds %j, and the daemon starts',
     async (text) => {
       writeFileSync(join(directory, 'peers.json'), text)
-      expect(await readRememberedPeers(directory)).toEqual([])
+      expect(readRememberedPeers(directory)).toEqual([])
     },
   )
 

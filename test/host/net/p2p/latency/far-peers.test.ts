@@ -42,7 +42,7 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
   const told: (readonly FarPeer[])[] = []
   const distances: FarPeers = watchFarPeers({
     connections: { to: () => connection, peers: () => ['peer'] },
-    roundTrips: { of: pingMs, look: async () => pingMs() },
+    roundTrips: { of: pingMs, pingNow: async () => pingMs() },
     meshMs: () => meshMs,
     tell: (far) => told.push(far),
   })

@@ -175,7 +175,7 @@ describe('the relay’s budget', () => {
     const shares = pairs.map((pair) => allowance.share(pair))
     for (const share of shares) while (share.passed(1024 * 1024, 10));
     const turns: string[] = []
-    await Promise.all(shares.map((share, i) => share.turn().then(() => turns.push(pairs[i] ?? ''))))
+    await Promise.all(shares.map((share, i) => share.waitForBudget().then(() => turns.push(pairs[i] ?? ''))))
     expect(turns).toEqual(['a,b', 'c,d', 'a,b', 'a,b'])
   })
 })

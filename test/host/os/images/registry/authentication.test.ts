@@ -90,7 +90,7 @@ it('asks again where the host that gives tokens is down for a moment', async () 
 it('says what a registry wants that offers no such login', async () => {
   registry.logins = ['Negotiate']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
-    /no login with a name and a password \(neg/,
+    /does not support password authentication \(neg/,
   )
   registry.logins = ['Bearer realm="http://a.example/token"']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(

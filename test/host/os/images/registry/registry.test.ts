@@ -38,7 +38,7 @@ it('is not waited for during hours, nor asked meanwhile: that is said, with what
   registry.limit = { times: 9, retryAfter: new Date(Date.now() + 6 * 3_600_000).toUTCString() }
   await expect(ask()).rejects.toMatchObject({
     message: expect.stringMatching(/too many requests, ask again in 3[56]\d min/),
-    hint: expect.stringMatching(/log in there, set a mirror/),
+    hint: expect.stringMatching(/configure credentials or a mirror/),
   })
   expect(registry.limit.times).toBe(8)
 })

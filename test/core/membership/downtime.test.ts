@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { DOWNTIME_SAVE_MS, SILENCE_GAP_MAX_MS } from '../../../src/core/base/timing.ts'
-import { silentMs } from '../../../src/core/membership/silence.ts'
+import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS } from '../../../src/core/base/timing.ts'
+import { downtimeMs } from '../../../src/core/membership/downtime.ts'
 import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../cast.ts'
 
 const MINUTE = 60_000
@@ -74,9 +74,9 @@ describe('the count of a lost server', () => {
     const { stage, lost } = await withOneLost(3)
     stage.pass(15 * MINUTE)
     const leader = leaderOf(stage)
-    off(stage, leader, SILENCE_GAP_MAX_MS + MINUTE)
+    off(stage, leader, DOWNTIME_GAP_MAX_MS + MINUTE)
     stage.pass(1_000)
-    expect(silentMs(leader.state, lost.id, stage.now)).toBeLessThan(MINUTE)
+    expect(downtimeMs(leader.state, lost.id, stage.now)).toBeLessThan(MINUTE)
   })
 })
 
@@ -86,11 +86,11 @@ test('a server counts no time in which it stood still, or knew no leader', async
   const leader = leaderOf(stage)
   const [other] = followersOf(stage)
   if (other === undefined) throw new Error('nobody follows')
-  const before = silentMs(other.state, lost.id, stage.now) ?? 0
+  const before = downtimeMs(other.state, lost.id, stage.now) ?? 0
   expect(before).toBeGreaterThan(4.5 * MINUTE)
   off(stage, leader, 3 * MINUTE)
   stage.pass(1_000)
-  const after = silentMs(other.state, lost.id, stage.now) ?? 0
+  const after = downtimeMs(other.state, lost.id, stage.now) ?? 0
   expect(after).toBeGreaterThanOrEqual(before)
   expect(after).toBeLessThan(before + MINUTE)
 })

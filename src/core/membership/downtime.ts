@@ -9,56 +9,56 @@ import * as z from 'zod'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { after, type Step, wallNow } from '../base/step.ts'
-import { DOWNTIME_SAVE_MS, MEMBERSHIP_MS, SILENCE_GAP_MAX_MS, SILENT_MS } from '../base/timing.ts'
+import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS, MEMBERSHIP_MS, UNREACHABLE_AFTER_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
-interface Silence {
+interface Downtime {
   /** When the member became unreachable (monotonic clock), shifted to exclude time that was not observed. */
   readonly since: Millis
   /** The sequence number of the member's gossip record. A live node increments it every few minutes. */
   readonly seq: number
 }
 
-export interface SilenceState {
-  readonly members: Map<NodeId, Silence>
-  lookAt: Millis
-  keepAt: Millis
+export interface DowntimeState {
+  readonly members: Map<NodeId, Downtime>
+  checkAt: Millis
+  saveAt: Millis
   isKept: boolean
 }
 
-export const keptSilenceSchema = z.object({
+export const savedDowntimeSchema = z.object({
   /** When the counters were saved, as Unix time in milliseconds. */
   at: countSchema,
   members: z.array(z.object({ id: nodeIdSchema, ms: countSchema, seq: countSchema })),
 })
-export type KeptSilence = z.infer<typeof keptSilenceSchema>
+export type SavedDowntime = z.infer<typeof savedDowntimeSchema>
 
 /** Restores the saved downtime counters, unless they are too old or the wall clock (`wallMs`) was set back. */
-export function startSilence(now: Millis, kept: KeptSilence | null, wallMs: number): SilenceState {
+export function restoreDowntime(now: Millis, kept: SavedDowntime | null, wallMs: number): DowntimeState {
   const awayMs = kept === null ? Number.NaN : wallMs - kept.at
-  const isFresh = awayMs >= 0 && awayMs <= SILENCE_GAP_MAX_MS
+  const isFresh = awayMs >= 0 && awayMs <= DOWNTIME_GAP_MAX_MS
   const members = (isFresh ? (kept?.members ?? []) : []).map(
     ({ id, ms, seq }) => [id, { since: millis(now - ms), seq }] as const,
   )
-  return { members: new Map(members), lookAt: now, keepAt: now, isKept: kept !== null }
+  return { members: new Map(members), checkAt: now, saveAt: now, isKept: kept !== null }
 }
 
-export function silentMs({ silence }: NodeState, id: NodeId, now: Millis): number | null {
-  const known = silence.members.get(id)
+export function downtimeMs({ downtime }: NodeState, id: NodeId, now: Millis): number | null {
+  const known = downtime.members.get(id)
   return known === undefined ? null : Math.max(0, now - known.since)
 }
 
 export function trackDowntime(step: Step, plan: Plan): void {
   const { state, now } = step
-  const { silence, heard } = state
-  const { members } = silence
-  if (now < silence.lookAt) return
-  const missedMs = now - silence.lookAt
-  if (missedMs >= SILENT_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
-  silence.lookAt = after(step, MEMBERSHIP_MS)
+  const { downtime, heard } = state
+  const { members } = downtime
+  if (now < downtime.checkAt) return
+  const missedMs = now - downtime.checkAt
+  if (missedMs >= UNREACHABLE_AFTER_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
+  downtime.checkAt = after(step, MEMBERSHIP_MS)
   for (const { id } of plan.members) {
     // Reset the member's downtime if it is alive, or if the whole cluster is shutting down or starting up again.
     if (isAlive(state, id, now) || state.shutdown !== null) {
@@ -67,8 +67,8 @@ export function trackDowntime(step: Step, plan: Plan): void {
     }
     const known = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
-    // Restart the downtime count if the member has shown any sign of life, which a check can miss while this node is
-    // frozen.
+    // Restart a member's downtime from zero if it has sent anything since it became unreachable. The member may have
+    // been up briefly without being seen as alive, for example while this daemon was frozen.
     const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
     if (isBroken) members.set(id, { since: now, seq })
   }
@@ -79,18 +79,18 @@ export function trackDowntime(step: Step, plan: Plan): void {
   saveCounters(step)
 }
 
-function excludeGap(members: Map<NodeId, Silence>, ms: number): void {
-  if (ms > SILENCE_GAP_MAX_MS) members.clear()
+function excludeGap(members: Map<NodeId, Downtime>, ms: number): void {
+  if (ms > DOWNTIME_GAP_MAX_MS) members.clear()
   for (const [id, { since, seq }] of members) members.set(id, { since: millis(since + ms), seq })
 }
 
 function saveCounters(step: Step): void {
   const { state, now, effects } = step
-  const { silence } = state
-  const { members } = silence
-  if (now < silence.keepAt || (members.size === 0 && !silence.isKept)) return
-  silence.keepAt = after(step, DOWNTIME_SAVE_MS)
-  silence.isKept = members.size > 0
+  const { downtime } = state
+  const { members } = downtime
+  if (now < downtime.saveAt || (members.size === 0 && !downtime.isKept)) return
+  downtime.saveAt = after(step, DOWNTIME_SAVE_MS)
+  downtime.isKept = members.size > 0
   const kept = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
-  effects.push({ kind: 'silence', silence: { at: wallNow(step), members: kept } })
+  effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: kept } })
 }

@@ -3,7 +3,7 @@
  * own file because earlier releases reject a state file with an unknown key.
  */
 import { join } from 'node:path'
-import { type FounderLevels, founderLevelsSchema } from '../../core/consensus/level.ts'
+import { type BootstrapLevels, bootstrapLevelsSchema } from '../../core/consensus/level.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { storeErrorOf } from './store-errors.ts'
@@ -11,11 +11,11 @@ import { storeErrorOf } from './store-errors.ts'
 const FILE = 'founder-levels.json'
 
 /** Returns the stored format levels, or none if the file is missing or damaged. */
-export function readFounderLevels(directory: string): FounderLevels {
-  return readJsonFile(join(directory, FILE), founderLevelsSchema) ?? []
+export function readBootstrapLevels(directory: string): BootstrapLevels {
+  return readJsonFile(join(directory, FILE), bootstrapLevelsSchema) ?? []
 }
 
-export async function saveFounderLevels(directory: string, levels: FounderLevels): Promise<void> {
+export async function saveBootstrapLevels(directory: string, levels: BootstrapLevels): Promise<void> {
   const path = join(directory, FILE)
   try {
     await writeDurably(path, JSON.stringify(levels))

@@ -1,13 +1,13 @@
 import { expect, it } from 'vitest'
 import type { StatusDocument } from '../../../../../src/core/status/status.ts'
 import {
+  EMPTY_VERSION_REPORT,
   k3sVersionQuerier,
-  NO_HOLDING,
-} from '../../../../../src/host/distribution/kubernetes/program/holdings.ts'
+} from '../../../../../src/host/distribution/kubernetes/program/version-query.ts'
 import { readyStatus } from '../../../api/fixtures.ts'
 
 const VERSION = 'v1.33.10+k3s1'
-const HAS = { ...NO_HOLDING, has: VERSION }
+const HAS = { ...EMPTY_VERSION_REPORT, has: VERSION }
 const ready = readyStatus()
 const node = (name: string, role: string, alive = true) => ({
   ...ready.nodes[0],
@@ -37,7 +37,7 @@ async function ask(whom: 'servers' | 'members') {
         yield id === 'babbler' ? { has: 7 } : HAS
       })(),
   })({ arch: 'amd64', version: null, isStuck: false }, whom, new AbortController().signal)
-  return { told: holders.map(({ name, holding }) => [name, holding]) }
+  return { told: holders.map(({ name, versionReport }) => [name, versionReport]) }
 }
 
 it('asks the leader first, and takes nonsense for no answer', async () => {

@@ -6,7 +6,7 @@ import type { ClusterCaller } from '../../../net/rpc/collect.ts'
 import { itemFrom } from '../../../net/rpc/collect.ts'
 import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
-const holdingRequestSchema = z.object({
+const versionQuerySchema = z.object({
   arch: programRequestSchema.shape.arch,
   /** The k3s version that the requester needs. Null asks for the version that the responder runs by default. */
   version: programRequestSchema.shape.version,
@@ -15,48 +15,51 @@ const holdingRequestSchema = z.object({
    */
   isStuck: z.boolean(),
 })
-export type HoldingRequest = z.infer<typeof holdingRequestSchema>
+export type VersionQuery = z.infer<typeof versionQuerySchema>
 
-const holdingSchema = z.object({
-  /** The k3s version that the responder has. For a requested version, only the requested architecture counts. */
+const versionReportSchema = z.object({
+  /**
+   * The k3s version that the responding machine has. If the request specifies a version, the machine reports that
+   * version only if it has the binary for the requested architecture.
+   */
   has: z.string().max(128).nullable(),
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),
   /** The checksum of the requested version's binary, if this server knows it. */
   sha256: programOfferSchema.shape.sha256.nullable(),
 })
-export type Holding = z.infer<typeof holdingSchema>
+export type VersionReport = z.infer<typeof versionReportSchema>
 
-export const NO_HOLDING: Holding = { has: null, chose: null, sha256: null }
+export const EMPTY_VERSION_REPORT: VersionReport = { has: null, chose: null, sha256: null }
 
-export interface Holder {
+export interface VersionResponse {
   readonly id: string
   readonly name: string
   readonly isServer: boolean
   /** The machine's response, or null if it did not respond. */
-  readonly holding: Holding | null
+  readonly versionReport: VersionReport | null
 }
 
 /**
  * Asks the servers which k3s version they have. If `whom` is `members`, the reachable agents are asked too. The
  * leader's response comes first.
  */
-export type AskHoldings = (
-  request: HoldingRequest,
+export type QueryVersions = (
+  request: VersionQuery,
   whom: 'servers' | 'members',
   signal: AbortSignal,
-) => Promise<Holder[]>
+) => Promise<VersionResponse[]>
 
-export const HOLDING_CALL = peerCall({
+export const K3S_VERSION_CALL = peerCall({
   about: 'holding',
-  request: holdingRequestSchema,
-  item: holdingSchema,
+  request: versionQuerySchema,
+  item: versionReportSchema,
   timeoutMs: 15_000,
   isRoutine: true,
 })
 
 export const k3sVersionQuerier =
-  ({ status, ask }: ClusterCaller): AskHoldings =>
+  ({ status, ask }: ClusterCaller): QueryVersions =>
   (request, whom, stopped) => {
     const { self, nodes, cluster } = status()
     const asked = nodes
@@ -68,7 +71,7 @@ export const k3sVersionQuerier =
         id,
         name,
         isServer: role === 'server',
-        holding: alive ? await itemFrom(ask, id, HOLDING_CALL, request, stopped) : null,
+        versionReport: alive ? await itemFrom(ask, id, K3S_VERSION_CALL, request, stopped) : null,
       })),
     )
   }

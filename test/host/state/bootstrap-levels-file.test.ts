@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
-import { readFounderLevels, saveFounderLevels } from '../../../src/host/state/founder-levels-file.ts'
+import { readBootstrapLevels, saveBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
 
 it('reads the saved founder levels, and none from a missing or damaged file', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-founders-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  expect(readFounderLevels(directory)).toEqual([])
-  await saveFounderLevels(directory, [[nodeId('a'), 16]])
-  expect(readFounderLevels(directory)).toEqual([['a', 16]])
+  expect(readBootstrapLevels(directory)).toEqual([])
+  await saveBootstrapLevels(directory, [[nodeId('a'), 16]])
+  expect(readBootstrapLevels(directory)).toEqual([['a', 16]])
   writeFileSync(join(directory, 'founder-levels.json'), '[["a","16"]]')
-  expect(readFounderLevels(directory)).toEqual([])
+  expect(readBootstrapLevels(directory)).toEqual([])
 })

@@ -1,0 +1,38 @@
+/** Defines what a backup records of the cluster's own setup, beside the datastore and the manifests. */
+import * as z from 'zod'
+import { encode, sameBytes } from '../../../core/base/codec.ts'
+import { type SettingName, settingsWhere } from '../../../core/base/setting-keys.ts'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import { appArchivesSchema } from '../../../core/kubernetes/app-archives.ts'
+import { clusterSettingsSchema } from '../../../core/plan/genesis.ts'
+
+export const setupSchema = z.object({
+  settings: clusterSettingsSchema,
+  /** The cluster settings according to this server's configuration files. Commands may have changed them since. */
+  configured: clusterSettingsSchema,
+  archives: appArchivesSchema,
+})
+export type Setup = z.infer<typeof setupSchema>
+
+export interface OwnImage {
+  readonly name: string
+  readonly sha256: string
+}
+
+/** Lists the container image archives that have no URL from which a new cluster could download them. */
+export const ownImagesOf = ({ settings, archives }: Setup): OwnImage[] => [
+  ...archives.map(({ images, sha256 }) => ({ name: images.join(', '), sha256 })),
+  ...(settings.k3s?.images.filter(({ url }) => url === null) ?? []),
+]
+
+export const settingOf = (settings: ClusterSettings, name: SettingName): unknown =>
+  name.split('.').reduce<unknown>((value, key) => Object(value)[key], settings)
+
+export const agreeOn = (name: SettingName, a: ClusterSettings, b: ClusterSettings): boolean =>
+  sameBytes(encode(settingOf(a, name) ?? null), encode(settingOf(b, name) ?? null))
+
+/** Lists the settings that differ. It omits groups of settings, and the manifests, which every restore brings back. */
+export const differingSettings = (a: ClusterSettings, b: ClusterSettings): SettingName[] =>
+  settingsWhere(() => true).filter(
+    (name) => !['k3s.server', 'k3s.agent', 'k3s.manifests'].includes(name) && !agreeOn(name, a, b),
+  )

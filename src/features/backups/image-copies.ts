@@ -1,0 +1,121 @@
+/**
+ * Stores the cluster's own container images beside its off-site backups, as `images/CLUSTER/NAME.backup`. Each archive
+ * is stored once, in the format of a backup, for as long as the header of a backup names it. Each cluster has its own
+ * folder, so that it never deletes another cluster's images.
+ */
+import { hash } from 'node:crypto'
+import { rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { backupKey, type Token } from '../../core/base/token.ts'
+import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import { needSpace } from '../../host/downloads/store.ts'
+import { type BackupHeader, checkBackup, isEncryptedWith, openBackup, sealBackup } from './backup-file.ts'
+import type { BackupOptions } from './backups.ts'
+import { type OwnImage, ownImagesOf } from './core/setup.ts'
+import type { BackupDestination, Subfolder } from './destination.ts'
+
+/** The name depends on the token, so that a backup and its images can always be decrypted with the same token. */
+export const imageName = (token: Token, { sha256 }: OwnImage): string =>
+  hash('sha256', backupKey(token, Buffer.from(`image ${sha256}`)).reveal()).slice(0, 12)
+
+const imagesIn = (place: BackupDestination, cluster: string): Subfolder =>
+  place.below(`images/${cluster.slice(0, 16)}`)
+
+export class ImageCopies {
+  readonly #options: BackupOptions
+  readonly #jobs = new SerialQueue()
+
+  constructor(options: BackupOptions) {
+    this.#options = options
+  }
+
+  /** Uploads a backup's images that the destination lacks. Images that the cluster has since dropped are skipped. */
+  async put(place: BackupDestination, { images = [], ...header }: BackupHeader): Promise<void> {
+    const token = this.#options.tokens().find((each) => each !== null && isEncryptedWith(each, header))
+    const setup = this.#options.cluster()?.setup
+    if (images.length === 0 || !token || !setup) return
+    const folder = imagesIn(place, header.cluster)
+    await this.#withDirectory(async (work) => {
+      const stored = (await folder.list()).flatMap(({ about, verifiedAt }) =>
+        verifiedAt === null ? [] : about.name,
+      )
+      for (const [name, image] of new Map(ownImagesOf(setup).map((each) => [imageName(token, each), each]))) {
+        if (!images.includes(name) || stored.includes(name)) continue
+        const [path, sealed] = [await this.#pathOf(image), join(work, 'sealed')]
+        const { size: bytes } = await stat(path)
+        // The encrypted file and the copy that is read back from the bucket exist at the same time.
+        await needSpace(work, 2 * bytes, image.name)
+        await sealBackup(
+          { path, secrets: {}, settings: null },
+          { ...header, name, bytes, status: null },
+          token,
+          sealed,
+        )
+        await folder.put(await checkBackup(sealed), sealed)
+        await rm(sealed)
+      }
+    })
+  }
+
+  /** Deletes the cluster's images that no backup in the destination needs. */
+  async prune(place: BackupDestination, cluster: string): Promise<void> {
+    const folder = imagesIn(place, cluster)
+    // A backup is uploaded before its images. Listed in this order, an image that arrives meanwhile is never deleted.
+    const stored = await folder.list()
+    if (stored.length === 0) return
+    const needed = (await place.list()).flatMap(({ about }) => about.images ?? [])
+    for (const { about } of stored) if (!needed.includes(about.name)) await folder.remove(about.name)
+  }
+
+  /** Adds an image of a backup to this machine's file store. Returns null, or the reason why that failed. */
+  async fetch(
+    image: OwnImage,
+    cluster: string,
+    token: Token,
+    places: readonly BackupDestination[],
+  ): Promise<string | null> {
+    const { content } = this.#options
+    if ((await content.find(image.sha256)) !== null) return null
+    const name = imageName(token, image)
+    const reasons: string[] = []
+    for (const place of places) {
+      const folder = imagesIn(place, cluster)
+      try {
+        const stored = (await folder.list()).find(({ about }) => about.name === name)
+        if (stored === undefined) throw new Error('the image is not there')
+        await this.#withDirectory(async (work) => {
+          const sealed = join(work, 'sealed')
+          await needSpace(work, 2 * stored.about.bytes, image.name)
+          await folder.fetch(name, sealed)
+          const { path } = await openBackup(sealed, [token], join(work, 'open'), 'the image')
+          await rm(sealed)
+          if ((await content.adoptLocal(path)).sha256 !== image.sha256)
+            throw new Error('the image has a wrong checksum')
+        })
+        return null
+      } catch (error) {
+        reasons.push(`${place.name}: ${errorText(error)}`)
+      }
+    }
+    return reasons.join('; ') || 'images are backed up only to a folder or bucket, and none is configured'
+  }
+
+  /** Gets an archive from another machine if this server lacks it, as it does for other CPU architectures. */
+  #pathOf({ sha256 }: OwnImage): Promise<string> {
+    const failed = new AbortController()
+    return this.#options.content.ensure(
+      { name: 'images for a backup', sha256, size: null, url: null },
+      { signal: failed.signal, progress: ({ problem }) => problem && failed.abort(problem) },
+    )
+  }
+
+  #withDirectory(job: (work: string) => Promise<void>): Promise<void> {
+    const work = join(this.#options.directory, 'image-work')
+    return this.#jobs.run(async () => {
+      await makeDirectoryDurably(work)
+      await job(work).finally(() => rm(work, { recursive: true, force: true }))
+    })
+  }
+}

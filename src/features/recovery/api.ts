@@ -1,0 +1,50 @@
+/** Declares the API routes for disaster recovery. */
+import * as z from 'zod'
+import type { Inferred } from '../../core/base/inferred.ts'
+import { appArchivesSchema } from '../../core/kubernetes/app-archives.ts'
+import { clusterSettingsSchema } from '../../core/plan/genesis.ts'
+import { boundedText, COMMAND_MS, get, IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
+import { outcomeOf } from '../../host/base/outcome.ts'
+import { backupSchema, takeoverSchema } from '../backups/api.ts'
+
+export const missingSchema = z.array(z.object({ what: z.string(), why: z.string() }))
+
+const previewSchema = z.object({
+  backup: backupSchema,
+  takeover: takeoverSchema.nullable(),
+  /** The cluster's settings before and after the recovery. */
+  current: clusterSettingsSchema,
+  wanted: clusterSettingsSchema,
+  /** The image archives to add to the plan. This server already has their files. */
+  archives: appArchivesSchema,
+  warnings: z.array(z.string()),
+})
+export type RecoveryPreview = Omit<z.infer<typeof previewSchema>, 'backup' | 'takeover'> &
+  Pick<Inferred<typeof previewSchema>, 'backup' | 'takeover'>
+
+const requestSchema = z.strictObject({
+  /** Null selects the newest backup of the lost cluster. */
+  from: boundedText(4_096).nullable(),
+  token: z.string().max(1_024).nullable(),
+  keepsSettings: z.boolean(),
+})
+export type RecoveryRequest = Inferred<typeof requestSchema>
+
+export const RECOVERY_ROUTES = {
+  /** Downloads a backup and its images. `preview` is null if no backup was named and a restore has already begun. */
+  prepareRecovery: post('/v1/backups/recovery', 'datastore', {
+    request: requestSchema,
+    answer: outcomeOf(z.object({ preview: previewSchema.nullable(), missing: missingSchema })),
+    timeoutMs: IMAGE_MS,
+    needsServer: true,
+    isFirstStep: true,
+    isSecret: true,
+  }),
+  /** Lists what does not work yet. Requests with the same `run` share the test pods of the serving checks. */
+  recoveryProgress: get('/v1/backups/recovery', 'datastore', {
+    request: z.object({ run: boundedText(64) }),
+    answer: z.object({ state: z.enum(['running', 'done', 'cancelled']), waiting: missingSchema }),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+} satisfies RouteTable

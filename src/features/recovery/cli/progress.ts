@@ -1,0 +1,173 @@
+/** Waits for the stages of a recovery, and prints what each stage is waiting for. */
+import { randomUUID } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { hasKubernetes } from '../../../core/status/status.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { VOLUME_ROUTES } from '../../volumes/api.ts'
+import { RECOVERY_ROUTES } from '../api.ts'
+import type { Missing } from '../core/merge-settings.ts'
+
+/** The time between two rounds of checks. An Ingress controller needs about this long to route to a new pod. */
+const POLL_MS = 3_000
+/** A reason is printed only after it has lasted this many rounds, because a starting cluster has many passing errors. */
+const LASTING_ROUNDS = 10
+
+export const missingLines = (missing: readonly Missing[]): string[] =>
+  missing.map(({ what, why }) => `  ${plain(`${what}: ${why}`)}`)
+
+interface Pending extends Missing {
+  /** True for a transfer, which has a deadline of its own and may take hours. */
+  readonly isBusy?: boolean
+}
+
+export class Progress {
+  readonly #client: DaemonClient
+  readonly #context: Context
+  readonly #timeoutMs: number
+  /** The number of rounds in which each line of progress has applied. */
+  readonly #rounds = new Map<string, number>()
+
+  constructor(client: DaemonClient, context: Context, timeoutMs: number) {
+    this.#client = client
+    this.#context = context
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** Sends a command, and waits until this server has the new plan, which can arrive after the leader's answer. */
+  async commit(send: () => Promise<unknown>): Promise<void> {
+    const index = async () => (await this.#client.status()).cluster.planIndex
+    const before = await index()
+    await send()
+    await this.#require(async () =>
+      (await index()) === before ? [{ what: 'this server', why: 'it has not received the change' }] : [],
+    )
+  }
+
+  /** Waits until the new cluster can begin a restore, or has begun one. */
+  async untilFormed(): Promise<void> {
+    // Fail at once if no daemon runs.
+    await this.#client.status()
+    await this.#require(async () => {
+      const { nodes, rollout, restore } = await this.#client.status()
+      if (restore !== undefined) return []
+      if (rollout?.kind === 'distribution' && rollout.state === 'halted')
+        throw new CliError(
+          'MUSTER_E_REFUSED',
+          `the rollout of the settings has halted: ${rollout.reason}`,
+          'run `muster rollout rollback --settings`, and then `muster snapshot recover --keep-settings`',
+        )
+      if (rollout?.state === 'running')
+        return [
+          { what: 'the rollout', why: 'it changes one machine at a time' },
+          ...rollout.nodes.flatMap(({ name, state }) =>
+            state === 'done' ? [] : { what: `the rollout on ${name}`, why: state },
+          ),
+        ]
+      return nodes
+        .filter(
+          ({ alive, stage, role, path }) =>
+            stage !== 'ready' && (path === 'self' || (alive && role !== 'pending')),
+        )
+        .map(({ name }) => ({ what: `the machine ${name}`, why: 'it is not ready' }))
+    })
+  }
+
+  /** Returns what still does not work when the wait ends. */
+  untilRecovered(): Promise<Missing[]> {
+    const run = randomUUID()
+    return this.#until(2, async () => {
+      const { state, waiting } = await this.#client.routes(RECOVERY_ROUTES).recoveryProgress({ run })
+      if (state === 'cancelled')
+        throw new CliError(
+          'MUSTER_E_REFUSED',
+          'the restore was cancelled',
+          'see `muster history`, and run the command again',
+        )
+      return state === 'running' ? waiting : [...(await this.#awaitedVolumes()), ...waiting]
+    })
+  }
+
+  /** Lists the data that no recovery brings back automatically. */
+  async unrestoredData(): Promise<Missing[]> {
+    if (!hasKubernetes(await this.#client.status())) return []
+    const volumes = this.#client.routes(VOLUME_ROUTES)
+    const [listed, deleted] = [await volumes.localVolumes({}), await volumes.deletedClaims()]
+    const unknown = (why: string): Missing => ({ what: 'possibly other volumes', why })
+    if (!listed.ok) return [unknown(listed.message)]
+    if (!deleted.ok) return [unknown(deleted.message)]
+    return [
+      ...listed.unsaved.map(({ name, why }) => ({
+        what: `the data of ${name}`,
+        why: `muster does not back it up: ${why}`,
+      })),
+      ...deleted.claims.map((claim) => ({
+        what: `the volume ${claim}`,
+        why: `the datastore backup does not contain its claim; apply its app, and run \`muster volume restore ${claim}\``,
+      })),
+      ...deleted.silent.map(({ name, why }) => unknown(`${name}: ${why}`)),
+    ]
+  }
+
+  async #awaitedVolumes(): Promise<Pending[]> {
+    if (!hasKubernetes(await this.#client.status())) return []
+    const listed = await this.#client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
+    if (!listed.ok) return [{ what: 'the volumes', why: listed.message }]
+    return listed.volumes.flatMap(
+      ({ claim, machine, isAlive, isAwaitingRestore, restoreError, order }): Pending[] => {
+        const what = `the volume ${claim}`
+        if (order !== null) return [{ what, why: order.progress, isBusy: true }]
+        if (restoreError) return [{ what, why: `${restoreError.message}; ${restoreError.hint}` }]
+        if (isAwaitingRestore) return [{ what, why: 'its restore has not begun' }]
+        return isAlive
+          ? []
+          : [{ what, why: `it is on ${machine}, which is gone; see \`muster volume list ${claim}\`` }]
+      },
+    )
+  }
+
+  #print({ what, why, isBusy }: Pending): void {
+    const printAfter = (rounds: number, line: string): void => {
+      this.#rounds.set(line, (this.#rounds.get(line) ?? 0) + 1)
+      if (this.#rounds.get(line) === rounds) this.#context.printNote(line)
+    }
+    if (!isBusy) printAfter(1, `Waiting for ${what}.`)
+    printAfter(isBusy ? 1 : LASTING_ROUNDS, `Waiting for ${what}: ${why}`)
+  }
+
+  async #require(look: () => Promise<readonly Pending[]>): Promise<void> {
+    const left = await this.#until(1, look)
+    if (left.length > 0)
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        ['timed out waiting for:', ...missingLines(left)].join('\n'),
+        'see `muster status`, and run the command again',
+      )
+  }
+
+  /** Polls until `rounds` results in a row are empty, or nothing has made progress for the timeout. */
+  async #until(rounds: number, look: () => Promise<readonly Pending[]>): Promise<Missing[]> {
+    const { io } = this.#context
+    const finished = new Set<string>()
+    let deadline = io.timeout(this.#timeoutMs)
+    let before: readonly Pending[] = []
+    for (let passed = 0; ; await sleep(POLL_MS)) {
+      const waiting = await look().catch((error: unknown): Pending[] => {
+        if (isDaemonAway(error)) return [{ what: 'the daemon', why: error.message }]
+        throw error
+      })
+      passed = waiting.length === 0 ? passed + 1 : 0
+      if (passed === rounds) return []
+      // Each item counts only once, so that a crash loop or a failing transfer cannot prolong the wait.
+      const { size } = finished
+      for (const { what } of before) if (!waiting.some((one) => one.what === what)) finished.add(what)
+      for (const item of waiting) this.#print(item)
+      if (finished.size > size) deadline = io.timeout(this.#timeoutMs)
+      if (deadline.aborted && passed === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
+      before = waiting
+    }
+  }
+}

@@ -1,0 +1,171 @@
+/** Implements `muster snapshot recover`. */
+import type { Command } from 'commander'
+import { diffLines, sendSettings } from '../../../cli/config/change-settings.ts'
+import { changesBetween } from '../../../cli/config/settings-diff.ts'
+import {
+  type CommandOptions,
+  confirmAndSend,
+  reasonAndKeyOf,
+  withCommandOptions,
+  withYesOption,
+} from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { sendWhenPossible } from '../../../cli/framework/send-when-possible.ts'
+import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { tokenOfFile } from '../../../cli/token/read-token.ts'
+import { encodeToken } from '../../../core/base/token.ts'
+import { needsRollout } from '../../../core/kubernetes/settings.ts'
+import { manifestsText } from '../../backups/cli/manifests-text.ts'
+import {
+  backupArgument,
+  keptVolumeLines,
+  restoreCommand,
+  restoreQuestion,
+  versionStep,
+} from '../../backups/cli/restore.ts'
+import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
+import type { Missing } from '../core/merge-settings.ts'
+import { missingLines, Progress } from './progress.ts'
+
+interface Options extends CommandOptions {
+  readonly tokenFile?: string
+  readonly keepSettings?: true
+  readonly dryRun?: true
+  readonly timeout: string
+}
+
+const HELP = `
+Run this command on a server of a new cluster that has the lost cluster's backup folder or bucket in its configuration.
+It shows what it will change, and asks. It then restores the settings, the shared address, operator keys, uploaded
+images, the datastore and the volumes. It returns when all apps are up and every machine passes the serving checks, and
+lists what did not come back.
+
+If the command is interrupted, run it again without a backup name: it never restores twice unless you name a backup.
+To practise beside a live cluster, see \`backups.drill\` in docs/recovery.md.
+
+Exit codes: 0 the cluster works, 1 failed, cancelled or something does not work, 2 usage error, 3 daemon unreachable.
+JSON output: {"ok": true, "message", "missing": [{"what", "why"}]}.
+
+Examples:
+  muster snapshot recover
+  muster snapshot recover --token-file old-token --dry-run
+  muster snapshot recover /mnt/usb/shop-12-20261220-073018.backup`
+
+export function addSnapshotRecover(snapshot: Command, context: Context): void {
+  withYesOption(withCommandOptions(snapshot.command('recover')))
+    .argument(
+      '[backup]',
+      'a name, a file or s3://BUCKET/…/NAME (default: the newest backup of the lost cluster)',
+    )
+    .summary('rebuild a lost cluster with its apps, data and settings')
+    .description('Restores everything that a backup contains, and waits until the cluster works.')
+    .option('--token-file <file>', 'the token of the lost cluster, if it differs from the current token')
+    .option('--keep-settings', 'keep the settings and the shared address of this cluster')
+    .option('--dry-run', 'download and check the backup, and show the changes without applying them')
+    .option('--timeout <duration>', 'how long to wait while nothing makes progress', '10m')
+    .addHelpText('after', HELP)
+    .action((from: string | undefined, options: Options) => recover(from, options, context))
+}
+
+async function recover(from: string | undefined, options: Options, context: Context): Promise<void> {
+  const client = context.connect(options)
+  const progress = new Progress(client, context, parseDuration(options.timeout))
+  reasonAndKeyOf(options, context)
+  if (!options.yes && !options.dryRun) requireTerminalOrYes(context.io)
+  const token =
+    options.tokenFile === undefined ? null : encodeToken(await tokenOfFile(options.tokenFile, context))
+  if (!options.dryRun) await progress.untilFormed()
+  context.printNote('Reading the backups.')
+  const answer = await client.routes(RECOVERY_ROUTES).prepareRecovery({
+    from: from === undefined ? null : backupArgument(from),
+    token,
+    keepsSettings: options.keepSettings === true,
+  })
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  const { preview } = answer
+  if (preview === null)
+    context.printNote('This cluster has already begun a restore, so no backup is restored again.')
+  else await showAndAsk(preview, answer.missing, options, context)
+  if (options.dryRun) {
+    const message = 'Nothing was changed.'
+    return options.json
+      ? context.printJson({ ok: true, message, missing: answer.missing })
+      : context.print(message)
+  }
+  if (preview !== null) await begin(preview, progress, options, context)
+  const broken = await progress.untilRecovered()
+  const missing = [...broken, ...answer.missing, ...(await progress.unrestoredData())]
+  const list =
+    missing.length === 0
+      ? ['Everything in the backup came back.']
+      : ['Did not come back:', ...missingLines(missing)]
+  if (broken.length > 0)
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      ['the recovery is incomplete', ...list].join('\n'),
+      'the cluster keeps trying; fix these causes, and run `muster snapshot recover` to check again',
+      { missing },
+    )
+  const message = 'The cluster is recovered: all machines and apps have passed their checks.'
+  if (options.json) context.printJson({ ok: true, message, missing })
+  else context.print([message, ...list].join('\n'))
+}
+
+async function showAndAsk(
+  { backup, takeover, current, wanted, archives, warnings }: RecoveryPreview,
+  missing: readonly Missing[],
+  options: Options,
+  context: Context,
+): Promise<void> {
+  const client = context.connect(options)
+  const status = await client.status()
+  const { distribution, cluster, nodes } = status
+  const step = versionStep(backup.version, distribution.version)
+  if (step !== null)
+    throw new CliError('MUSTER_E_REFUSED', step, 'nothing was changed; see `muster help k3s upgrade`')
+  refuseLockout(current.operators, wanted.operators, context)
+  const section = (title: string, lines: readonly string[]): string[] =>
+    lines.length === 0 ? [] : [title, ...lines]
+  const volumes =
+    backup.cluster === cluster.id
+      ? await keptVolumeLines(client, status, backup)
+      : ['Each volume is restored from its newest backup.']
+  const text = [
+    plain(restoreQuestion(backup, context.io.now())),
+    plain(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
+    ...(takeover ? [...volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(plain) : []),
+    ...section('Settings that change:', diffLines(changesBetween(current, wanted))),
+    ...section(
+      'Images that come back:',
+      archives.map(({ app, images }) => `  ${images.join(', ')} (${app})`),
+    ),
+    ...section('Will not come back:', missingLines(missing)),
+    ...warnings.map((warning) => plain(`warning: ${warning}`)),
+  ].join('\n')
+  if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
+  else await confirm(text, context.io)
+}
+
+/** Sends the restore last: the steps before it can be repeated, and the daemons finish a restore without the CLI. */
+async function begin(
+  { backup, takeover, current, wanted, archives }: RecoveryPreview,
+  progress: Progress,
+  options: Options,
+  context: Context,
+): Promise<void> {
+  if (changesBetween(current, wanted).length > 0)
+    await progress.commit(() => sendSettings(current, wanted, { ...options, acceptDowntime: true }, context))
+  if (needsRollout(current.k3s, wanted.k3s)) await progress.untilFormed()
+  for (const { app, ...add } of archives)
+    await progress.commit(() =>
+      confirmAndSend({ verb: 'archives', app, add, drop: [] }, null, options, context),
+    )
+  const { self } = await context.connect(options).status()
+  const command = restoreCommand(self.id, backup, takeover ?? undefined, false)
+  await progress.commit(() => confirmAndSend(command, null, options, context, sendWhenPossible))
+  context.printNote('The restore has begun. It continues even if this command is interrupted.')
+}

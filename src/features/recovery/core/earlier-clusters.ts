@@ -1,0 +1,32 @@
+/** Finds the lost cluster among the backups in a folder or bucket, which several clusters may have used. */
+
+interface Backup {
+  readonly id: string
+  readonly about: {
+    readonly cluster: string
+    readonly isScheduled: boolean
+    readonly restoredFrom?: string | undefined
+  }
+}
+
+/**
+ * Returns the newest backup of each cluster that may be the lost one. If there are several, an operator must choose:
+ * the cluster with the latest backup may be an abandoned replacement.
+ * @param backups newest first
+ */
+export function recoveryCandidates<T extends Backup>(
+  backups: readonly T[],
+  self: string,
+  canDecrypt: (backup: T) => boolean,
+): T[] {
+  const others = backups.filter(({ about }) => about.cluster !== self)
+  const clusters = Map.groupBy(others, ({ about }) => about.cluster)
+  const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
+  // Every new cluster saves one scheduled backup at once, even if nobody ever uses that cluster.
+  const wasUsed = ({ about }: T): boolean =>
+    !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
+  return [hasNoSuccessor, wasUsed, canDecrypt].reduce(
+    (left, test) => (left.some(test) ? left.filter(test) : left),
+    [...clusters.values()].flatMap((own) => own.slice(0, 1)),
+  )
+}

@@ -1,0 +1,95 @@
+/**
+ * Decides which settings a recovery takes from the backup. It is a three-way merge: the backup wins, unless the owner
+ * gave the new cluster a value that differs from the lost cluster's configuration file.
+ */
+import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
+import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
+import { agreeOn, differingSettings, type Setup, settingOf } from '../../backups/core/setup.ts'
+
+/** Something that is not back, with the reason. */
+export interface Missing {
+  readonly what: string
+  readonly why: string
+}
+
+export interface MergeInputs {
+  readonly saved: Setup
+  readonly current: Setup
+  /** The settings that this server's configuration files do not set. */
+  readonly unset: readonly string[]
+  /** Whether the backup is from this same cluster. */
+  readonly isInPlace: boolean
+  /** Whether a later backup or an earlier restore exists, so that a key in the backup may have been removed since. */
+  readonly mayBeOutdated: boolean
+  /** The settings that cannot be restored on these machines, with the reasons. */
+  readonly obstacles: Partial<Record<SettingName, string | null>>
+}
+
+const UPGRADE = 'a recovery keeps the running version; `muster k3s upgrade` changes it'
+const NEVER_RESTORED: MergeInputs['obstacles'] = {
+  'k3s.version': UPGRADE,
+  'k3s.artefacts': UPGRADE,
+  'k3s.kubevip': 'kube-vip depends on the new network; set it with `muster config edit`',
+}
+
+export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: Missing[] } {
+  const { saved, current } = inputs
+  const { keys, missing } = mergeKeys(inputs)
+  const { readers: _, ...others } = current.settings
+  let wanted: ClusterSettings = { ...others, ...readKeys(keys) }
+  for (const name of differingSettings(saved.settings, current.settings)) {
+    if (name === 'operators' || name === 'readers') continue
+    const value = settingOf(saved.settings, name)
+    // The lost cluster predates this setting, so the new cluster keeps its default.
+    if (value === undefined && SETTINGS[name].ofNewCluster) continue
+    const why = obstacleTo(name, inputs)
+    const what = `the setting ${SETTINGS[name].keys[0]}${typeof value === 'string' ? ` (${value})` : ''}`
+    if (why === null) wanted = withValue(wanted, name.split('.'), value)
+    else missing.push({ what, why })
+  }
+  return { wanted, missing }
+}
+
+function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
+  if (SETTINGS[name].isFixed || SETTINGS[name].isOfMachine)
+    return 'it cannot change after a cluster has formed'
+  const isChosen =
+    !inputs.isInPlace &&
+    isExplicit(name, inputs) &&
+    !agreeOn(name, inputs.current.settings, inputs.saved.configured)
+  return isChosen
+    ? 'this cluster was given a different value'
+    : (inputs.obstacles[name] ?? NEVER_RESTORED[name] ?? null)
+}
+
+const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean =>
+  !unset.includes(name) || !agreeOn(name, current.settings, current.configured)
+
+function mergeKeys(inputs: MergeInputs) {
+  const { saved, current, isInPlace, mayBeOutdated } = inputs
+  const [then, now] = [writtenKeys(saved.settings), writtenKeys(current.settings)]
+  const inOldFile = writtenKeys(saved.configured)
+  const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
+  // An unchanged configuration file has readmitted the keys that the lost cluster had removed.
+  const keys = now.filter((key) => isInPlace || then.includes(key) || !inOldFile.includes(key))
+  const missing: Missing[] = []
+  for (const key of then.filter((each) => !now.includes(each))) {
+    const id = key.replace('reader:', '')
+    const wasRemoved =
+      (inAnyFile.includes(key) && isExplicit('operators', inputs)) || keys.some((each) => each.endsWith(id))
+    const add = `muster operator add ${id}${id === key ? '' : ' --read-only'}`
+    if (isInPlace || mayBeOutdated || wasRemoved)
+      missing.push({
+        what: `the key ${key}`,
+        why: `it may have been removed after the backup; if not, run \`${add}\``,
+      })
+    else keys.push(key)
+  }
+  return { keys, missing }
+}
+
+function withValue<T>(object: T, [key = '', ...deeper]: readonly string[], value: unknown): T {
+  const { [key]: inner, ...others } = Object(object)
+  const changed = deeper.length === 0 ? value : withValue(inner, deeper, value)
+  return changed === undefined ? others : { ...others, [key]: changed }
+}

@@ -1,0 +1,69 @@
+/** Rebuilds a lost cluster from its backups, and tells the owner of a new cluster when that is possible. */
+import { isAbsolute } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { FILES_OF_MACHINE } from '../../host/api/remote-access.ts'
+import { bindRoutes } from '../../host/api/routing.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { handleCall } from '../../host/net/rpc/call.ts'
+import { refusalOf } from '../backups/backups.ts'
+import { RECOVERY_ROUTES } from './api.ts'
+import { earlierClusterProblems, mayBeReplacement } from './lost-cluster.ts'
+import { DRILL_CALL, prepareRecovery, type RecoveryBackups } from './prepare.ts'
+import { recoveryProgress } from './progress.ts'
+
+const IDLE_MS = 10_000
+const RETRY_MS = 60_000
+const LIST_MS = 10 * 60_000
+
+const DRILL: HostProblem = {
+  code: 'backup.drill',
+  severity: 'info',
+  message:
+    'this machine is part of a recovery drill: it sends no alerts, and writes no backups to the folder or bucket',
+  hint: 'if this is not a trial cluster, remove `backups.drill` from the configuration and restart muster',
+}
+
+export function recoveryFeature(context: FeatureContext, backups: RecoveryBackups): Feature {
+  const { isDrill, folder, s3 } = context.config.backups
+  let earlier: HostProblem[] = []
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile() {
+      if (folder === null && s3 === null) return LIST_MS
+      if (!mayBeReplacement(context)) return IDLE_MS
+      const listing = await backups.list()
+      earlier = earlierClusterProblems(context, listing.backups)
+      return listing.silent.length > 0 ? RETRY_MS : LIST_MS
+    },
+    onError(error) {
+      context.log('debug', 'backup.not-listed', { message: errorText(error) })
+      return RETRY_MS
+    },
+  })
+  return {
+    stop: () => void loop.stop(),
+    problems: () => [...(isDrill ? [DRILL] : []), ...earlier.filter(() => mayBeReplacement(context))],
+    peerCalls: [handleCall(DRILL_CALL, () => [isDrill])],
+    routes: bindRoutes(RECOVERY_ROUTES, {
+      async prepareRecovery(request, _, isLocal) {
+        if (!isLocal && isAbsolute(request.from ?? '')) return refused(FILES_OF_MACHINE)
+        try {
+          return { ok: true as const, ...(await prepareRecovery(context, backups, request)) }
+        } catch (error) {
+          const refusal = refusalOf(error)
+          if (refusal === null) throw error
+          return refused(refusal)
+        }
+      },
+      recoveryProgress: ({ run }) => recoveryProgress(context, backups, run),
+    }),
+  }
+}
+
+const refused = ({ message, hint }: Pick<HostProblem, 'message' | 'hint'>) => ({
+  ok: false as const,
+  message,
+  hint,
+})

@@ -1,0 +1,87 @@
+/** Chooses the backup that a recovery restores by default, and reports it in the status of a new cluster. */
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { Token } from '../../core/base/token.ts'
+import { isServer } from '../../core/plan/plan.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { BackupError } from '../backups/backup-errors.ts'
+import { isEncryptedWith } from '../backups/backup-file.ts'
+import { lastRestore } from '../backups/core/last-restore.ts'
+import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
+import { recoveryCandidates } from './core/earlier-clusters.ts'
+
+/** An owner who has not restored anything after this long wanted a fresh start. */
+const NEW_MS = 7 * 86_400_000
+
+/** Whether this machine is a server of a new cluster into which no backup has been restored. */
+export function mayBeReplacement({ driver, self, clock }: FeatureContext): boolean {
+  const plan = driver.plan()
+  if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled')
+    return false
+  const formedAt = plan.history.find(({ cause }) => cause === 'initialised')?.at
+  return formedAt != null && clock.now() - formedAt < NEW_MS
+}
+
+/** Whether a restore is running or has succeeded. The backups still show a recovery after the history has dropped it. */
+export function hasRestored({ driver, status }: FeatureContext, backups: readonly ListedBackup[]): boolean {
+  const plan = driver.plan()
+  const last = plan && lastRestore(plan)
+  const { id } = status().cluster
+  return (
+    (last !== null && last.state !== 'cancelled') ||
+    backups.some(({ about }) => about.cluster === id && about.restoredFrom !== undefined)
+  )
+}
+
+const canDecrypt = (tokens: readonly Token[], { about }: ListedBackup): boolean =>
+  tokens.some((token) => isEncryptedWith(token, about))
+
+const candidatesOf = (context: FeatureContext, backups: readonly ListedBackup[], tokens: readonly Token[]) =>
+  recoveryCandidates(backups, context.status().cluster.id ?? '', (backup) => canDecrypt(tokens, backup))
+
+const describe = ({ about: { network, cluster, name, at } }: ListedBackup): string =>
+  `${network} ${cluster.slice(0, 8)} (newest backup: ${name}, ${new Date(at).toISOString().slice(0, 16)}Z)`
+
+export function earlierClusterProblems(
+  context: FeatureContext,
+  backups: readonly ListedBackup[],
+): HostProblem[] {
+  const tokens = context.token.all()
+  const [first, ...others] = candidatesOf(context, backups, tokens)
+  if (first === undefined) return []
+  const command = `muster snapshot recover${others.length > 0 ? ' BACKUP' : ''}${canDecrypt(tokens, first) ? '' : ' --token-file FILE'}`
+  return [
+    {
+      code: 'backup.earlier-cluster',
+      severity: 'info',
+      message: `${first.places[0]?.name} has backups of an earlier cluster: ${[first, ...others.slice(0, 3)].map(describe).join(' or ')}`,
+      hint: `to bring back its apps, data and settings, run \`${command}\``,
+    },
+  ]
+}
+
+/** Returns the newest backup of the lost cluster. Throws if there is any doubt about which backup that is. */
+export function newestOfLostCluster(
+  context: FeatureContext,
+  { backups, silent }: BackupListing,
+  token: Token | null,
+): ListedBackup {
+  const byName = 'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
+  const unlisted = silent.find(({ name }) => !context.members().some((member) => member.name === name))
+  if (unlisted !== undefined)
+    throw new BackupError(
+      `cannot list the backups in ${unlisted.name}: ${unlisted.why}`,
+      `fix that error, or ${byName}`,
+    )
+  const [first, ...others] = candidatesOf(context, backups, token === null ? context.token.all() : [token])
+  if (first === undefined)
+    throw new BackupError(
+      'found no backup of an earlier cluster',
+      'set `backups.folder` or `backups.s3` as in the lost cluster and restart muster, or run `muster snapshot recover FILE`',
+    )
+  if (others.length > 0)
+    throw new BackupError(
+      ['cannot tell which cluster to recover:', ...[first, ...others].map(describe)].join('\n'),
+      byName,
+    )
+  return first
+}

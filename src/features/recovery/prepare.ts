@@ -1,0 +1,138 @@
+/** Downloads a backup with its images, and works out what a recovery would change. The cluster is not changed yet. */
+import { join } from 'node:path'
+import * as z from 'zod'
+import { joinNames } from '../../core/base/join-names.ts'
+import { writtenKeys } from '../../core/base/settings.ts'
+import { parseToken } from '../../core/base/token.ts'
+import { writeDurably } from '../../host/base/files/durable-file.ts'
+import { readJsonFile } from '../../host/base/files/json.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import { placeOf, resolveMacAddress } from '../../host/net/shared-address/network-interface.ts'
+import { backupDocumentOf } from '../backups/backup-answers.ts'
+import { BackupError } from '../backups/backup-errors.ts'
+import type { Backups, RecoverableBackup } from '../backups/backups.ts'
+import { differingSettings, type Setup } from '../backups/core/setup.ts'
+import { setupOf } from '../backups/saved-settings.ts'
+import { missingSchema, type RecoveryPreview, type RecoveryRequest } from './api.ts'
+import { type MergeInputs, type Missing, mergeSettings } from './core/merge-settings.ts'
+import { hasRestored, newestOfLostCluster } from './lost-cluster.ts'
+
+export type RecoveryBackups = Pick<Backups, 'list' | 'openWithImages' | 'isDueAfterRestore'>
+
+export const DRILL_CALL = peerCall({ about: 'drill', request: z.object({}), item: z.boolean() })
+
+const NO_SETUP: Missing = {
+  what: 'the settings, the shared address, operator keys and uploaded images',
+  why: 'this backup does not record them; use `muster config set`, `muster operator add` and `muster app apply --image`',
+}
+const UNKNOWN_SETUP: Missing = {
+  what: 'possibly some settings, keys or images',
+  why: 'only the server on which `muster snapshot recover` began the restore has that list',
+}
+
+export async function prepareRecovery(
+  context: FeatureContext,
+  backups: RecoveryBackups,
+  request: RecoveryRequest,
+): Promise<{ preview: RecoveryPreview | null; missing: Missing[] }> {
+  const { self, cluster } = context.status()
+  if (self.role !== 'server')
+    throw new BackupError(
+      'this machine is not a server',
+      'run the command on a server that `muster status` shows as ready',
+    )
+  // The list is stored so that an interrupted command can still end with it when it is run again.
+  const path = join(context.config.stateDirectory, 'backups', 'not-recovered.json')
+  const listing = await backups.list()
+  const isRepeated = hasRestored(context, listing.backups)
+  if (request.from === null && isRepeated)
+    return { preview: null, missing: readJsonFile(path, missingSchema) ?? [UNKNOWN_SETUP] }
+  await requireUniformDrill(context)
+  const token = request.token === null ? null : parseToken(request.token)
+  const opened = await backups.openWithImages(
+    request.from ?? newestOfLostCluster(context, listing, token).id.slice(0, 12),
+    token,
+  )
+  const { about, setup: saved, lostImages } = opened
+  const current = setupOf(context)
+  const newer = listing.backups.find(
+    (other) => other.about.cluster === about.cluster && other.about.at > about.at,
+  )
+  const { wanted, missing } =
+    saved === null
+      ? { wanted: current.settings, missing: [NO_SETUP] }
+      : mergeSettings({
+          saved,
+          current,
+          unset: context.config.unsaid,
+          isInPlace: about.cluster === cluster.id,
+          mayBeOutdated: isRepeated || newer !== undefined,
+          obstacles: await obstaclesTo(context, saved, opened, request),
+        })
+  for (const { name, why } of lostImages)
+    missing.push({
+      what: `the image ${name}`,
+      why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
+    })
+  await writeDurably(path, JSON.stringify(missing))
+  const extraKeys = writtenKeys(wanted).filter(
+    (key) => saved === null || !writtenKeys(saved.settings).includes(key),
+  )
+  const preview = {
+    backup: backupDocumentOf({ ...opened, places: [] }),
+    takeover: opened.takeover,
+    current: current.settings,
+    wanted,
+    archives:
+      saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
+    warnings: [
+      ...(newer ? [`that cluster has a newer backup, ${newer.about.name}`] : []),
+      ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),
+    ],
+  }
+  return { preview, missing }
+}
+
+/** A single machine without `backups.drill` would write to the live cluster's backups. */
+async function requireUniformDrill({ members, ask, config }: FeatureContext): Promise<void> {
+  const all = members()
+  const answers = await Promise.all(all.map(({ id }) => itemFrom(ask, id, DRILL_CALL, {})))
+  const differing = all
+    .filter((_, i) => (answers[i] ?? false) !== config.backups.isDrill)
+    .map(({ name }) => name)
+  if (differing.length > 0)
+    throw new BackupError(
+      `${joinNames(differing)} did not report the same value of \`backups.drill\` as this machine`,
+      'set it on all machines of a trial cluster, and give that cluster a token of its own',
+    )
+}
+
+async function obstaclesTo(
+  context: FeatureContext,
+  { settings }: Setup,
+  { lostImages }: RecoverableBackup,
+  { keepsSettings }: RecoveryRequest,
+): Promise<MergeInputs['obstacles']> {
+  const differing = differingSettings(settings, context.settings())
+  if (keepsSettings) return Object.fromEntries(differing.map((name) => [name, '--keep-settings was given']))
+  const { address, k3s, maxNodes } = settings
+  const lacksImage = k3s?.images.some(({ sha256 }) => lostImages.some((lost) => lost.sha256 === sha256))
+  return {
+    address:
+      address !== undefined && differing.includes('address') ? await addressObstacle(context, address) : null,
+    maxNodes: maxNodes < context.members().length ? 'this cluster has more machines' : null,
+    'k3s.images': lacksImage ? 'one of its files is missing' : null,
+  }
+}
+
+async function addressObstacle({ config }: FeatureContext, address: string): Promise<string | null> {
+  if (config.backups.isDrill) return 'a drill leaves the address to the live cluster'
+  const fix = 'choose a free address with `muster config set address IP`'
+  const place = await placeOf(address)
+  if (place.kind === 'none') return `it is not in this server’s network; ${fix}`
+  if (place.kind === 'own') return `it is this server’s own address; ${fix}`
+  const mac = await resolveMacAddress(address, place.card)
+  return mac && `another machine (${mac}) uses it, so the earlier cluster may still be running; ${fix}`
+}

@@ -1,0 +1,73 @@
+/** Checks whether a restored cluster works. Whatever cannot be checked counts as not working yet. */
+import { errorText } from '../../core/base/error-text.ts'
+import { joinNames } from '../../core/base/join-names.ts'
+import { isUp } from '../../core/status/health.ts'
+import { hasKubernetes } from '../../core/status/status.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { withOwnApi } from '../../host/distribution/control-plane.ts'
+import { itemFrom, itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
+import { APPS_CALL } from '../../host/observe/health/health-poller.ts'
+import { CHECK_NOW_CALL } from '../../host/serving/serving.ts'
+import { type LastRestore, lastRestore } from '../backups/core/last-restore.ts'
+import type { Missing } from './core/merge-settings.ts'
+import type { RecoveryBackups } from './prepare.ts'
+
+export async function recoveryProgress(
+  context: FeatureContext,
+  backups: RecoveryBackups,
+  run: string,
+): Promise<{ state: LastRestore['state']; waiting: Missing[] }> {
+  const plan = context.driver.plan()
+  const state = (plan && lastRestore(plan))?.state ?? 'done'
+  if (state === 'cancelled') return { state, waiting: [] }
+  const status = context.status()
+  const { restore, problems, cluster } = status
+  const waiting = problems
+    .filter(({ severity, code }) => severity === 'error' || code.startsWith('backup.not-copied'))
+    .map(({ code, message, hint }) => ({ what: `the problem ${code}`, why: `${message}; ${hint}` }))
+  if (restore !== undefined || state === 'running') {
+    const names = restore?.waitsFor ?? [status.self.name]
+    return {
+      state: 'running',
+      waiting: [
+        ...waiting,
+        ...names.map((name) => ({ what: `the datastore on ${name}`, why: 'it is being restored' })),
+      ],
+    }
+  }
+  if (backups.isDueAfterRestore())
+    waiting.push({ what: 'a backup of the restored cluster', why: 'it has not been saved yet' })
+  if (cluster.address?.holder === null)
+    waiting.push({ what: `the shared address ${cluster.address.address}`, why: 'no server holds it' })
+  const machines = context.members().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
+    const what = `the machine ${name}`
+    if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
+    if (!hasKubernetes(status)) return []
+    const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run })) ?? {
+      failure: 'it did not run the serving checks, which need muster 0.4.0 or later',
+    }
+    return failure === null ? [] : [{ what, why: failure }]
+  })
+  const found = await Promise.all([hasKubernetes(status) ? awaitedApps(context) : [], ...machines])
+  return { state, waiting: [...waiting, ...found.flat()] }
+}
+
+async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
+  try {
+    // The pods of a lost machine count as ready for as long as its Node does.
+    const lost = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
+      ready && !context.members().some((member) => member.name === name) ? name : [],
+    )
+    if (lost.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lost)} as ready`)
+    const apps = await itemsFromAnyServer(context, APPS_CALL, { brief: false })
+    if (apps === null) throw new Error('no server has reported their state')
+    return apps
+      .filter((app) => !isUp(app))
+      .map(({ namespace, name, why }) => ({
+        what: `the app ${namespace}/${name}`,
+        why: why ?? 'it is not ready',
+      }))
+  } catch (error) {
+    return [{ what: 'the apps', why: errorText(error) }]
+  }
+}

@@ -1,0 +1,83 @@
+/** Finds the volumes that fill a disk. Servers poll the volumes' machines, which measure only on a nearly full disk. */
+import { statfs } from 'node:fs/promises'
+import * as z from 'zod'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { percent } from '../../core/status/health.ts'
+import type { Clock } from '../../host/base/clock.ts'
+import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import { volumePathSchema } from './calls.ts'
+import type { LocalVolume, Machine } from './core/record.ts'
+import { RESERVES } from './room.ts'
+import { sizeOf } from './tools.ts'
+
+/** A volume that takes a smaller fraction of its disk is not reported. */
+const SHARE_MIN = 0.1
+/** A volume is measured again when its disk's usage has changed by one percent, or after this time. */
+const CACHE_MS = 60 * 60_000
+
+/** `diskUsed` and `share` are the fractions of the disk that are used in total, and by the volume. */
+const usageSchema = z.object({ path: z.string(), diskUsed: z.number(), share: z.number() })
+type Usage = z.infer<typeof usageSchema>
+
+const DISK_USAGE = peerCall({
+  about: 'volume-disk-usage',
+  request: z.object({ paths: z.array(volumePathSchema) }),
+  item: z.array(usageSchema),
+  isRoutine: true,
+  isForServers: true,
+})
+
+export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHandler {
+  let cache: (Usage & { readonly at: number })[] = []
+  let running: Promise<Usage[]> | null = null
+  const measure = async (path: string): Promise<typeof cache> => {
+    const { bavail, blocks, bsize } = await statfs(path)
+    const [diskUsed, at] = [1 - bavail / blocks, clock.monotonic()]
+    if (diskUsed <= 1 - RESERVES.backup) return []
+    const last = cache.find((usage) => usage.path === path)
+    if (last && Math.abs(last.diskUsed - diskUsed) < 0.01 && at - last.at < CACHE_MS) return [last]
+    const bytes = await sizeOf(path, 'allocated', { signal, isUrgent: false })
+    return [{ path, diskUsed, at, share: Math.min(diskUsed, bytes / (blocks * bsize)) }]
+  }
+  const measureAll = async (paths: readonly string[]): Promise<Usage[]> => {
+    const all: typeof cache = []
+    // A missing or unreadable volume is skipped, because its backup reports that error.
+    for (const path of paths) all.push(...(await measure(path).catch(() => [])))
+    cache = all
+    return all.filter(({ share }) => share >= SHARE_MIN)
+  }
+  // All servers share one measurement. If it outlasts their calls, their next calls get the result from the cache.
+  return handleCall(DISK_USAGE, async ({ paths }) => {
+    running ??= measureAll(paths).finally(() => {
+      running = null
+    })
+    return [await running]
+  })
+}
+
+/** Returns a problem for each large volume on a nearly full disk. Machines that do not respond are left out. */
+export async function diskUsageProblems(
+  ask: AskPeer,
+  volumes: readonly LocalVolume[],
+  machines: readonly Machine[],
+): Promise<HostProblem[]> {
+  const lists = machines.map(async ({ id, name, alive }) => {
+    const local = volumes.filter(({ machine }) => machine === name)
+    if (!alive || local.length === 0) return []
+    const usages = await itemFrom(ask, id, DISK_USAGE, { paths: local.map(({ path }) => path) })
+    return local.flatMap((volume) => {
+      const usage = usages?.find(({ path }) => path === volume.path)
+      return usage === undefined ? [] : problemOf(volume, usage)
+    })
+  })
+  return (await Promise.all(lists)).flat()
+}
+
+const problemOf = ({ claim, machine }: LocalVolume, { diskUsed, share }: Usage): HostProblem => ({
+  code: `volume.fills-disk.${claim}`,
+  severity: 'warning',
+  message: `the volume ${claim} takes ${percent(share)} of a disk on ${machine} that is ${percent(diskUsed)} full`,
+  hint: `delete data from the volume, or move it to a machine with more space: \`muster volume move ${claim} --to NODE\``,
+})

@@ -1,0 +1,34 @@
+/** Removes the network state that depends on the Nodes' pod ranges. The CNI plugin recreates it when it starts. */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { syncDirectory } from '../../../base/files/durable-file.ts'
+import { runProgram } from '../../../base/run-program.ts'
+
+export interface PodNetworkState {
+  /** The file from which the CNI plugin reads this Node's pod range. No pod gets an address while it is missing. */
+  readonly rangeFile: string
+  readonly interfaces: readonly string[]
+  /** Selectors for `ip route flush` that match the routes to the pod ranges of other Nodes. */
+  readonly routes: readonly (readonly string[])[]
+  /** The directory of the iptables programs that k3s or k0s bundles. */
+  readonly bundledTools: string
+}
+
+const TIMEOUT_MS = 15_000
+
+export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
+  const { rangeFile, interfaces, routes, bundledTools } = state
+  if (existsSync(rangeFile)) {
+    await rm(rangeFile)
+    await syncDirectory(dirname(rangeFile))
+  }
+  // Failures are expected, because each machine has only some of these interfaces, programs and chains.
+  const run = (program: string, ...args: string[]) => runProgram(program, args, { timeoutMs: TIMEOUT_MS })
+  for (const name of interfaces) await run('ip', 'link', 'delete', name)
+  for (const selector of routes) await run('ip', 'route', 'flush', ...selector)
+  // The oldest rule for a host port wins, and the kubelet removes the rules of unknown pods only once a minute.
+  for (const name of ['iptables', 'ip6tables'])
+    for (const program of [name, join(bundledTools, name)])
+      await run(program, '-w', '-t', 'nat', '-F', 'CNI-HOSTPORT-DNAT')
+}

@@ -1,0 +1,64 @@
+import { expect, it } from 'vitest'
+import { CLUSTER } from '../../../sim/ordinary.ts'
+import { backupDocumentOf } from '../../../src/features/backups/backup-answers.ts'
+import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { type CliRunOptions, run } from '../../cli/run.ts'
+import { backupIn, temporary } from '../backups/fixtures.ts'
+
+const lab = useDaemon()
+
+async function recover(preview: RecoveryPreview | null, options: CliRunOptions = {}) {
+  const { daemon, socket } = lab()
+  daemon.featureRoutes = () =>
+    bindRoutes(RECOVERY_ROUTES, {
+      prepareRecovery: () => ({
+        ok: true as const,
+        preview,
+        missing: [{ what: 'the image till:1', why: 'it is lost' }],
+      }),
+      recoveryProgress: () => ({
+        state: 'done' as const,
+        waiting: [{ what: 'the app shop/till', why: 'it crashes' }],
+      }),
+    })
+  await lab().start()
+  const result = await run(['snapshot', 'recover', '--socket', socket], {
+    isInteractive: true,
+    timeout: AbortSignal.abort(),
+    ...options,
+  })
+  expect([result.code, daemon.orders]).toEqual([1, []])
+  return result.stderr
+}
+
+const preview = async (): Promise<RecoveryPreview> => ({
+  backup: backupDocumentOf({ ...(await backupIn(temporary())), places: [] }),
+  takeover: null,
+  current: CLUSTER,
+  wanted: { ...CLUSTER, address: '192.0.2.10' },
+  archives: [{ app: 'shop', sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }],
+  warnings: [],
+})
+
+function running(version: string): void {
+  const { daemon } = lab()
+  daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, version } }
+}
+
+it('shows what comes back and what does not before it asks', async () => {
+  running('v1.33.10+k3s1')
+  expect(await recover(await preview(), { stdin: 'n\n' })).toMatch(
+    /address: not set → 192\.0\.2\.10.*shop:1.*Will not come back:.*till:1.*Continue\?/s,
+  )
+})
+
+it('refuses a backup that this version of Kubernetes cannot read', async () => {
+  running('v1.32.1+k3s1')
+  expect(await recover(await preview(), { stdin: 'y\n' })).toContain('upgrade this cluster')
+})
+
+it('fails with a list of what did not come back if an app stays down', async () => {
+  expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
+})

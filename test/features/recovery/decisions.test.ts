@@ -1,0 +1,103 @@
+import { describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../../sim/ordinary.ts'
+import { nodeId } from '../../../src/core/base/ids.ts'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { lastRestore } from '../../../src/features/backups/core/last-restore.ts'
+import { recoveryCandidates } from '../../../src/features/recovery/core/earlier-clusters.ts'
+import { type MergeInputs, mergeSettings } from '../../../src/features/recovery/core/merge-settings.ts'
+
+type Some = Partial<ClusterSettings>
+const setup = (configured: Some, settings: Some) => ({
+  configured: { ...CLUSTER, ...configured },
+  settings: { ...CLUSTER, ...settings },
+  archives: [],
+})
+const merge = (oldFile: Some, backup: Some, newFile: Some, more: Partial<MergeInputs> = {}) =>
+  mergeSettings({
+    saved: setup(oldFile, backup),
+    current: setup(newFile, newFile),
+    unset: [],
+    isInPlace: false,
+    mayBeOutdated: false,
+    obstacles: {},
+    ...more,
+  })
+
+describe('the settings of a recovery', () => {
+  const [one, two] = [{ address: '192.0.2.1' }, { address: '192.0.2.2' }]
+
+  it('come from the backup if the configuration file is unchanged or does not set them', () => {
+    expect(merge(one, two, one)).toEqual({ wanted: { ...CLUSTER, ...two }, missing: [] })
+    expect(merge(one, one, {}, { unset: ['address'] }).wanted).toMatchObject(one)
+    expect(merge(one, {}, one).wanted).toStrictEqual(CLUSTER)
+  })
+
+  it('keep a value that was chosen for the new cluster, or that cannot be restored, and say why', () => {
+    expect(merge(one, one, two)).toMatchObject({
+      wanted: two,
+      missing: [{ what: 'the setting address (192.0.2.1)' }],
+    })
+    const { wanted, missing } = merge({}, one, {}, { obstacles: { address: 'it is in use' } })
+    expect([wanted.address, missing[0]?.why]).toEqual([undefined, 'it is in use'])
+  })
+
+  it('include the arguments of k3s, but not its version', () => {
+    const k3s = plainKubernetes()
+    const server = { ...k3s.server, args: ['--disable=traefik'] }
+    const { wanted, missing } = merge({ k3s }, { k3s: { ...k3s, server, version: 'v1.36.3+k3s1' } }, { k3s })
+    expect(wanted.k3s).toEqual({ ...k3s, server })
+    expect(missing).toMatchObject([{ what: 'the setting distribution.version (v1.36.3+k3s1)' }])
+  })
+})
+
+describe('the keys of a recovery', () => {
+  const keys = (...names: string[]) => ({ operators: names.map(nodeId) })
+
+  it('lose a removed key that the configuration file still lists, and keep a new key', () => {
+    expect(merge(keys('stolen'), keys('anna'), keys('stolen', 'new')).wanted.operators).toEqual([
+      'new',
+      'anna',
+    ])
+  })
+
+  it.each([
+    ['the backup is not the newest', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
+    ['the backup is from this cluster', merge({}, keys('anna'), {}, { isInPlace: true })],
+    ['it was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
+    ['it is now read-only', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
+  ])('do not readmit a key if %s', (_, { wanted, missing }) => {
+    expect(wanted.operators).toEqual([])
+    expect(missing[0]?.why).toContain('`muster operator add anna`')
+  })
+})
+
+// A backup is written as its cluster's letter and a number. `b2<a2` is from a cluster that was recovered from a2.
+it.each([
+  ['ignores its own backups', 'z2 z1 a2 a1', 'a2'],
+  ['ignores a replacement that was never used', 'b1 a2 a1', 'a2'],
+  ['follows an earlier recovery', 'b2<a2 b1 a2 a1', 'b2'],
+  ['does not mistake a trial cluster for a successor', 'b2<a1 a2 b1 a1', 'b2 a2'],
+  ['prefers the cluster whose token it has', 'x2 x1 a2 a1', 'a2'],
+  ['does not guess between two clusters', 'b2 b1 a2 a1', 'b2 a2'],
+])('the search for the lost cluster %s', (_, listed, expected) => {
+  const backups = listed.split(' ').map((word) => {
+    const [id = '', restoredFrom] = word.split('<')
+    return { id, about: { cluster: id.charAt(0), isScheduled: true, restoredFrom } }
+  })
+  expect(recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id)).toEqual(
+    expected.split(' '),
+  )
+})
+
+it.each([
+  ['recovered restored', undefined],
+  ['restore restored restore', 'running'],
+  ['restore restored act-broken', 'done'],
+  ['restore act-broken restored', 'cancelled'],
+])('after the history "%s", the last restore is %s', (causes, state) => {
+  const history = causes
+    .split(' ')
+    .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
+  expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
+})

@@ -1,0 +1,44 @@
+import { expect, it, vi } from 'vitest'
+import { randomFrom } from '../../../sim/random.ts'
+import { SimulatedServer } from '../../../sim/volumes/server.ts'
+import { BUCKET, Host, World } from '../../../sim/volumes/world.ts'
+import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
+import { maintain } from '../../../src/features/volumes/backup-server/repositories.ts'
+import { DAY_MS, type Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
+import { DamagedRepository } from '../../../src/features/volumes/restic.ts'
+
+/** Runs the daily check and pruning of the bucket, in the cluster `first`. */
+function maintainBucket(tools: Partial<BackupServer['tools']>) {
+  const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
+  return maintain(
+    { ...server, tools: { ...server.tools, readBack: async () => '', ...tools } },
+    server.external[0] ?? expect.fail(),
+    { address: BUCKET, password: '' },
+    { place: BUCKET, fault: null, checkedAt: null, damage: null },
+    { signal: new AbortController().signal, isUrgent: false, report: () => undefined },
+  )
+}
+
+it('records damage that restic finds in the bucket, but not a failed connection', async () => {
+  const failingWith = (error: Error) => maintainBucket({ readBack: () => Promise.reject(error) })
+  expect(await failingWith(new DamagedRepository('bad pack'))).toMatchObject({ damage: 'bad pack' })
+  await expect(failingWith(new Error('connection refused'))).rejects.toThrow('could not be checked')
+})
+
+it('prunes its own backups in the bucket, and never those of the lost cluster', async () => {
+  const daily = Array.from({ length: 200 }, (_, day): Snapshot => {
+    const cluster = day < 100 ? 'lost' : 'first'
+    return {
+      id: cluster,
+      cluster,
+      at: day * DAY_MS,
+      kind: 'consistent',
+      bytes: 1,
+      machine: 'a',
+      volume: 'pvc-1',
+    }
+  })
+  const forgetAndPrune = vi.fn<BackupServer['tools']['forgetAndPrune']>()
+  await maintainBucket({ listSnapshots: async () => daily, forgetAndPrune })
+  expect(new Set(forgetAndPrune.mock.lastCall?.[1])).toEqual(new Set(['first']))
+})

@@ -1,0 +1,66 @@
+import { expect, it } from 'vitest'
+import {
+  type KubernetesApi,
+  KubernetesApiError,
+  type KubernetesNode,
+} from '../../../../../src/host/distribution/kubernetes/api.ts'
+import {
+  RESTORED,
+  RestoredNodes,
+} from '../../../../../src/host/distribution/kubernetes/restore/restored-nodes.ts'
+import { podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
+import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
+
+const restored = (name: string): KubernetesNode => ({
+  ...plainNode(name, false),
+  annotations: { [RESTORED]: 'unchecked' },
+})
+const [ADA, BOB, OLD] = [plainNode('ada', true), plainNode('bob', false), restored('old')]
+const LEADER = k3sOrder({ epoch: 2, machines: ['ada', 'bob'] })
+
+function setUp(serversHaveNodes = true) {
+  const calls: string[] = []
+  const api = {
+    request: async (method: string, path: string) => `${calls.push(`${method} ${path}`)}`,
+    patchNode: async (name: string) => void calls.push(`cordon ${name}`),
+    pods: async (name: string) => [podSchema.parse({ metadata: { name: `on-${name}`, namespace: 'shop' } })],
+  } as Partial<KubernetesApi> as KubernetesApi
+  return { calls, api, nodes: new RestoredNodes(() => serversHaveNodes) }
+}
+
+it('releases only the pods of restored Nodes that match no machine', async () => {
+  const { calls, api, nodes } = setUp()
+  const all = [ADA, restored('bob'), OLD, plainNode('registered-later', false)]
+  expect(await nodes.release(LEADER, all, api, 0)).toEqual(['old'])
+  expect(calls).toEqual([
+    'PATCH /api/v1/nodes/bob/status',
+    'cordon old',
+    'DELETE /api/v1/namespaces/shop/pods/on-old',
+  ])
+})
+
+it('leaves the decision to the leader', async () => {
+  const { calls, api, nodes } = setUp()
+  expect(await nodes.release(k3sOrder({ epoch: 2 }), [ADA, BOB, OLD], api, 0)).toEqual([])
+  expect(calls).toEqual([])
+})
+
+it('waits up to three minutes until every machine can take pods', async () => {
+  const { api, nodes } = setUp()
+  expect(await nodes.release(LEADER, [ADA, OLD], api, 0)).toEqual([])
+  expect(await nodes.release(LEADER, [ADA, { ...BOB, ready: false }, OLD], api, 179_000)).toEqual([])
+  expect(await nodes.release(LEADER, [ADA, OLD], api, 180_000)).toEqual(['old'])
+})
+
+it('does not wait for the Node of a server without a kubelet', async () => {
+  const { api, nodes } = setUp(false)
+  expect(await nodes.release(LEADER, [BOB, OLD], api, 0)).toEqual(['old'])
+})
+
+it('lets a restore finish if the API keeps rejecting the annotation', async () => {
+  const { api, nodes } = setUp()
+  const error = new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'failed calling webhook', 500)
+  const refusing = { ...api, nodes: async () => [ADA], request: () => Promise.reject(error) }
+  expect(await nodes.annotate(LEADER, refusing, 0)).toBe(false)
+  expect(await nodes.annotate(LEADER, refusing, 30_000)).toBe(true)
+})

@@ -1,0 +1,78 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { beforeEach, expect, it } from 'vitest'
+import type { KubernetesOrder } from '../../../../../src/core/plan/orders.ts'
+import { StalePods } from '../../../../../src/host/distribution/kubernetes/restore/stale-pods.ts'
+import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { CA_HASH, k3sOrder, member } from '../../k3s/fixtures.ts'
+
+let state: string
+beforeEach(async () => {
+  state = mkdtempSync(join(tmpdir(), 'muster-pods-'))
+  const started = {
+    name: 'ada',
+    revision: 1,
+    digest: CA_HASH,
+    k3s: '',
+    target: null,
+    artefacts: [],
+    before: [],
+  }
+  await writeStarted(state, { role: 'agent', ...started })
+  return () => rmSync(state, { recursive: true })
+})
+
+const agent = (epoch: number, members = [member('bob', '10.86.0.2')]) =>
+  k3sOrder({ role: 'agent', epoch, members })
+
+/** Returns for each order whether a newly started daemon stops the pods. */
+async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
+  const results = orders.map(() => false)
+  for (const [index, order] of orders.entries()) {
+    const pods = new StalePods(state)
+    await pods.adopt(order)
+    await pods.clear(order, async () => {
+      results[index] = true
+    })
+  }
+  return results
+}
+
+it('stops an agent’s pods once, when the rebuilt datastore is available', async () => {
+  expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
+})
+
+it('stops the pods of an agent that missed the whole restore', async () => {
+  expect(await stops(agent(1), agent(3))).toEqual([false, true])
+})
+
+it('stops no pods when muster is updated after a restore', async () => {
+  expect(await stops(agent(2), k3sOrder({ epoch: 3 }))).toEqual([false, false])
+})
+
+it('stops the pods of an agent on which muster is updated during a restore', async () => {
+  expect(await stops(agent(2, []), agent(2))).toEqual([false, true])
+})
+
+it.each(['reset', 'join'] as const)('stops a server’s pods once before its %s', async (action) => {
+  const order = k3sOrder({ action, epoch: 2 })
+  expect(await stops(order, order)).toEqual([true, false])
+})
+
+it('stops no pods when an agent is promoted', async () => {
+  expect(await stops(agent(2), k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false, false])
+})
+
+it('stops no pods on a machine where muster never started Kubernetes', async () => {
+  rmSync(join(state, 'started.json'))
+  expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
+})
+
+it('repeats an interrupted cleanup', async () => {
+  await stops(agent(1))
+  await expect(
+    new StalePods(state).clear(agent(2), () => Promise.reject(new Error('crash'))),
+  ).rejects.toThrow()
+  expect(await stops(agent(2))).toEqual([true])
+})

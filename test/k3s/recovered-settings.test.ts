@@ -1,0 +1,44 @@
+import { copyFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { historyOf, startAll } from '../lab/cluster.ts'
+import { createK3sCluster, serversOf } from './clusters.ts'
+import { PATIENCE_MS } from './machines.ts'
+import { itNeeds } from './tested-program.ts'
+import { succeeds } from './volume-checks.ts'
+
+const muster = (host: LabHost, line: string) =>
+  succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+
+itNeeds(
+  ['node', 'rotation'],
+  'a recovery rolls out the lost cluster’s k3s arguments before it restores',
+  async ({ onTestFinished }) => {
+    const cluster = await createK3sCluster({ name: 'k3s-recovered-settings', hosts: 2, expect: 1 })
+    const { lab } = cluster
+    onTestFinished(() => lab.destroy())
+    const [lost, replacement] = [cluster.host(1), cluster.host(2)]
+    await startAll([lost])
+    await serversOf(cluster, [lost])
+    await muster(lost, 'config add distribution.args --tls-san=shop.test --accept-downtime --yes')
+    await lost.untilStatus('the rollout is done', ({ rollout }) => rollout?.state === 'done', PATIENCE_MS)
+    await muster(lost, 'snapshot save last')
+    copyFileSync(
+      join(lost.place.stateDirectory, 'backups/last.backup'),
+      join(lab.directory, 'shared/last.backup'),
+    )
+    await lab.powerOff(lost)
+
+    await startAll([replacement])
+    await replacement.untilStatus('the daemon answers', () => true)
+    expect(
+      await muster(replacement, `snapshot recover ${SHARED_PATH}/last.backup --yes --timeout 3m`),
+    ).toContain('Everything in the backup came back')
+    expect(await muster(replacement, 'config print --plan')).toContain('--tls-san=shop.test')
+    expect((await historyOf(replacement)).map(({ cause }) => cause).join()).toMatch(
+      /configured.*upgraded.*restored/,
+    )
+  },
+)

@@ -1,0 +1,55 @@
+/** Tests how muster handles the real restic's locks, cache and errors. */
+import { once } from 'node:events'
+import { execa } from 'execa'
+import { expect, it } from 'vitest'
+import { PACE } from '../../lab/volumes/rig.ts'
+import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
+import { DamagedRepository, readBack, saveDirectory } from '../../src/features/volumes/restic.ts'
+import { temporary } from '../features/backups/fixtures.ts'
+import { bucketWith } from '../features/volumes/served-repository.ts'
+
+const CLAIM = 'shop/till'
+const repositoryIn = (root: string) =>
+  directoryStore('server', root, () => 'server').findOrCreate('key', CLAIM, PACE)
+
+/** Kills a restic that holds a lock, gives its PID to another process as a reboot might, and prunes. */
+const PRUNE_AFTER_POWER_CUT = `
+echo 1000 >/proc/sys/kernel/ns_last_pid
+mkfifo "$1/input"
+restic --no-cache --quiet backup --stdin <>"$1/input" & holder=$!
+until ls "$RESTIC_REPOSITORY/locks" | grep -qx '[0-9a-f]*'; do kill -0 $holder; sleep 0.1; done
+kill -KILL $holder; wait $holder || :
+echo $((holder - 1)) >/proc/sys/kernel/ns_last_pid
+sleep 600 & [ $! = $holder ]
+"$0" -e "
+  const { forgetAndPrune } = await import('./src/features/volumes/restic.ts')
+  const { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password } = process.env
+  await forgetAndPrune({ address, password }, [], false, { signal: new AbortController().signal, isUrgent: true })"
+kill $holder; wait $holder || kill -l $?`
+
+it('removes the lock of a killed restic, without signalling the process that now has its PID', async () => {
+  const root = temporary()
+  const { address, password } = await repositoryIn(root)
+  const { stdout } = await execa(
+    'unshare',
+    ['--pid', '--kill-child', '--mount-proc', 'sh', '-ec', PRUNE_AFTER_POWER_CUT, process.execPath, root],
+    { env: { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password } },
+  )
+  expect(stdout).toBe('TERM')
+})
+
+it('checks 300 directories in a bucket with few requests, and tells damage from an unreachable bucket', async () => {
+  const [root, volume] = [temporary(), temporary()]
+  await execa('sh', ['-ec', 'mkdir $(seq 300); for n in *; do echo $n >$n/file; done'], { cwd: volume })
+  const tags = { at: 1_000, kind: 'live', bytes: 1, machine: 'a', volume: 'pvc-1', cluster: 'ours' } as const
+  await saveDirectory(await repositoryIn(root), volume, tags, { ...PACE, distrustsTimes: false })
+  const { bucket, s3 } = await bucketWith(root)
+  const repository = (await bucketStore({ ...s3, ...PACE }).find('key', CLAIM)) ?? expect.fail()
+  await readBack(repository, 5, PACE)
+  expect(bucket.asked.length).toBeLessThan(50)
+
+  for (const [key, { bytes }] of bucket.objects) if (key.includes('/snapshots/')) bytes.fill(0)
+  await expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository)
+  await once(bucket.server.close(), 'close')
+  await expect(readBack(repository, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
+})

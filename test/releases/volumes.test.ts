@@ -1,0 +1,55 @@
+/** Volume jobs between the previous release and this one, with the real restic and the fake k3s. */
+import { rmSync } from 'node:fs'
+import { expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
+import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
+import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { listedOn, succeeds } from '../k3s/volume-checks.ts'
+import { startAll } from '../lab/cluster.ts'
+import { expectUnderstood } from './mixed-scenarios.ts'
+
+it('each release backs up, restores and moves a volume on a machine of the other', async ({
+  onTestFinished,
+}) => {
+  const made = await release(RELEASE_BEFORE)
+  onTestFinished(() => rmSync(made.directory, { recursive: true }))
+  const cluster = await createK3sCluster({ name: 'mixed-volumes', hosts: 3 })
+  const { lab } = cluster
+  onTestFinished(() => lab.destroy())
+  const [current, old, third] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+  old.install(bringRelease(lab, made))
+  await startAll(lab.hosts)
+  await serversOf(cluster, lab.hosts)
+
+  const volume = localVolume('till', current.name, 'default')
+  const { path } = volume.spec.local
+  const write = (host: LabHost, text: string) =>
+    succeeds(host.exec(['sh', '-ec', `mkdir -p ${path}; echo ${text} >${path}/books`]))
+  const books = (host: LabHost) => succeeds(host.exec(['cat', `${path}/books`]))
+  const muster = (host: LabHost, line: string) =>
+    succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+  await muster(current, 'config set volume_backups never --yes')
+  await write(current, 'monday')
+  await callApi(current, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', {
+    body: { metadata: { name: 'till' } },
+  })
+  await callApi(current, 'POST', '/api/v1/persistentvolumes', { body: volume })
+
+  for (const { from, backupServer, to } of [
+    { from: current, backupServer: old, to: old },
+    { from: old, backupServer: third, to: current },
+  ]) {
+    await write(from, `saved on ${from.name}`)
+    await muster(from, 'volume save till')
+    expect((await listedOn(from, 'default/till')).places).toEqual([backupServer.name])
+    await write(from, 'damaged')
+    await muster(from, 'volume restore till --yes')
+    expect(await books(from)).toBe(`saved on ${from.name}`)
+    await write(from, `moved from ${from.name}`)
+    await muster(from, `volume move till --to ${to.name} --yes`)
+    expect(await books(to)).toBe(`moved from ${from.name}`)
+  }
+  await expectUnderstood(lab.hosts)
+})
