@@ -81,7 +81,7 @@ const SYNONYMS: ReadonlyMap<string, string> = new Map([
   ['nodes', 'node list'],
 ])
 
-/** Groups of synonyms for "did you mean" hints, so that `muster node delete` suggests `remove`. */
+/** Groups of synonyms for "did you mean" hints, so that the unknown subcommand `delete` suggests `remove`. */
 const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
   ['create', 'generate', 'new', 'make', 'save', 'add'],
   ['delete', 'rm', 'remove'],
