@@ -1,0 +1,77 @@
+/** Restores the datastore backups of earlier releases. The first release, 0536c11, did not make backups. */
+import { cpSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import {
+  bringRelease,
+  DEBIAN_12_RELEASE,
+  LEVEL_15_RELEASE,
+  RELEASE_BEFORE,
+  release,
+} from '../../lab/machines/released.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
+import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
+import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { succeeds } from '../k3s/volume-checks.ts'
+import { startAll } from '../lab/cluster.ts'
+
+const DEFAULT = '/api/v1/namespaces/default'
+const FOLDER = '/var/lib/usb'
+const muster = (host: LabHost, line: string) =>
+  succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
+
+it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, RELEASE_BEFORE])(
+  'a backup that %s made is recovered on a new machine, and restored there again',
+  async (commit) => {
+    const released = await release(commit)
+    onTestFinished(() => rmSync(released.directory, { recursive: true }))
+    const cluster = await createK3sCluster({
+      name: 'older-backups',
+      hosts: 2,
+      expect: 1,
+      more: { backups: { folder: FOLDER } },
+    })
+    const { lab } = cluster
+    onTestFinished(() => lab.destroy())
+    const [lost, replacement] = [cluster.host(1), cluster.host(2)]
+    lost.install(bringRelease(lab, released))
+    await sh(lost, `mkdir ${FOLDER}`)
+    await startAll([lost])
+    await serversOf(cluster, [lost])
+    const metadata = { name: 'till' }
+    await callApi(lost, 'POST', `${DEFAULT}/configmaps`, { body: { metadata, data: { commit } } })
+    const volume = localVolume('till', lost.name, 'default')
+    const { path } = volume.spec.local
+    const hasVolumeBackups = commit === RELEASE_BEFORE
+    if (hasVolumeBackups) {
+      await sh(lost, `mkdir -p ${path}; echo monday >${path}/books`)
+      await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: { metadata } })
+      await callApi(lost, 'POST', '/api/v1/persistentvolumes', { body: volume })
+      await muster(lost, 'volume save till')
+    }
+    await muster(lost, 'snapshot save last')
+    await sh(lost, `cp -a ${FOLDER} ${DISK_PATH}`)
+    cpSync(join(lost.place.stateDirectory, '../usb'), join(lab.directory, 'shared/usb'), { recursive: true })
+    await lab.powerOff(lost)
+
+    await sh(replacement, `cp -a ${SHARED_PATH}/usb ${FOLDER}`)
+    await startAll([replacement])
+    await serversOf(cluster, [replacement])
+    const saved = async () =>
+      JSON.parse((await callApi(replacement, 'GET', `${DEFAULT}/configmaps/till`)).text).data
+    expect(await muster(replacement, 'snapshot recover --yes')).toMatch(
+      /is recovered.*this backup does not record them/s,
+    )
+    expect(await saved()).toEqual({ commit })
+    if (hasVolumeBackups) expect(await sh(replacement, `cat ${path}/books`)).toBe('monday')
+
+    await callApi(replacement, 'DELETE', `${DEFAULT}/configmaps/till`)
+    expect(await saved()).toBeUndefined()
+    await muster(replacement, 'snapshot restore last --yes')
+    await muster(replacement, 'status --wait ready --timeout 10m')
+    expect(await saved()).toEqual({ commit })
+  },
+)
