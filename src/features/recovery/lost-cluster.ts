@@ -7,7 +7,7 @@ import { BackupError } from '../backups/backup-errors.ts'
 import { isEncryptedWith } from '../backups/backup-file.ts'
 import { lastRestore } from '../backups/core/last-restore.ts'
 import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
-import { recoveryCandidates } from './core/earlier-clusters.ts'
+import { isMisdated, recoveryCandidates } from './core/earlier-clusters.ts'
 
 /** An owner who has not restored anything after this long wanted a fresh start. */
 const NEW_MS = 7 * 86_400_000
@@ -82,6 +82,11 @@ export function newestOfLostCluster(
     throw new BackupError(
       ['cannot tell which cluster to recover:', ...[first, ...others].map(describe)].join('\n'),
       byName,
+    )
+  if (isMisdated(first, backups, context.clock.now()))
+    throw new BackupError(
+      `cannot tell which backup is the newest, because ${first.about.name} is dated in the future`,
+      `correct this machine’s clock if it is wrong; otherwise ${byName}`,
     )
   return first
 }

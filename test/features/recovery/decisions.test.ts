@@ -4,7 +4,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { lastRestore } from '../../../src/features/backups/core/last-restore.ts'
-import { recoveryCandidates } from '../../../src/features/recovery/core/earlier-clusters.ts'
+import { isMisdated, recoveryCandidates } from '../../../src/features/recovery/core/earlier-clusters.ts'
 import { type MergeInputs, mergeSettings } from '../../../src/features/recovery/core/merge-settings.ts'
 
 type Some = Partial<ClusterSettings>
@@ -83,7 +83,7 @@ it.each([
 ])('the search for the lost cluster %s', (_, listed, expected) => {
   const backups = listed.split(' ').map((word) => {
     const [id = '', restoredFrom] = word.split('<')
-    return { id, about: { cluster: id.charAt(0), isScheduled: true, restoredFrom } }
+    return { id, about: { at: 0, cluster: id.charAt(0), isScheduled: true, restoredFrom } }
   })
   expect(recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id)).toEqual(
     expected.split(' '),
@@ -100,4 +100,14 @@ it.each([
     .split(' ')
     .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
+})
+
+it('distrusts a backup that is dated in the future, unless all backups of its cluster are', () => {
+  const dated = (minutes: number, cluster = 'lost') => ({
+    id: '',
+    about: { at: minutes * 60_000, cluster, isScheduled: true },
+  })
+  expect(isMisdated(dated(600), [dated(600), dated(-60)], 0)).toBe(true)
+  expect(isMisdated(dated(2), [dated(2), dated(-60)], 0)).toBe(false)
+  expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })

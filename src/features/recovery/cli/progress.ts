@@ -161,11 +161,14 @@ export class Progress {
       })
       passed = waiting.length === 0 ? passed + 1 : 0
       if (passed === rounds) return []
-      // Each item counts only once, so that a crash loop or a failing transfer cannot prolong the wait.
-      const { size } = finished
-      for (const { what } of before) if (!waiting.some((one) => one.what === what)) finished.add(what)
       for (const item of waiting) this.#print(item)
-      if (finished.size > size) deadline = io.timeout(this.#timeoutMs)
+      // The timeout restarts when a machine or app first becomes ready, so that a crash loop cannot prolong the wait. It
+      // always restarts after a volume transfer, which may have used up the time that the volume's app needs to start.
+      for (const { what, isBusy } of before) {
+        if (waiting.some((one) => one.what === what)) continue
+        if (isBusy || !finished.has(what)) deadline = io.timeout(this.#timeoutMs)
+        finished.add(what)
+      }
       if (deadline.aborted && passed === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
       before = waiting
     }

@@ -4,6 +4,7 @@ interface Backup {
   readonly id: string
   readonly about: {
     readonly cluster: string
+    readonly at: number
     readonly isScheduled: boolean
     readonly restoredFrom?: string | undefined
   }
@@ -30,3 +31,17 @@ export function recoveryCandidates<T extends Backup>(
     [...clusters.values()].flatMap((own) => own.slice(0, 1)),
   )
 }
+
+/** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
+const SKEW_MS = 5 * 60_000
+
+/**
+ * Whether a wrong clock may have made an old backup look like its cluster's newest. If all of the cluster's backups are
+ * dated in the future, this machine's clock is probably behind, and the order of the backups is still right.
+ */
+export const isMisdated = (
+  { about: { at, cluster } }: Backup,
+  all: readonly Backup[],
+  now: number,
+): boolean =>
+  at > now + SKEW_MS && all.some(({ about }) => about.cluster === cluster && about.at <= now + SKEW_MS)
