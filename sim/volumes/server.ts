@@ -75,12 +75,11 @@ export class SimulatedServer {
         })
         return { id }
       },
-      list: async () => ({
-        backups: world.datastoreBackups.map(({ id, isInBucket }) => ({
-          id,
-          places: isInBucket ? [{ name: BUCKET, verifiedAt: 0 }] : [],
-        })),
-      }),
+      async completeCopies(id) {
+        const backup = world.datastoreBackups.find((each) => each.id === id)
+        if (backup === undefined) return null
+        return backup.isInBucket ? [BUCKET] : []
+      },
     })
     void this.#scheduleJobs()
     void this.#backUpApps()

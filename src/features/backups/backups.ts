@@ -128,6 +128,8 @@ export interface Backups {
    * `new-volume-`, because muster 0.3.0 recognizes them by that prefix.
    */
   afterAppChange(): Promise<SavedBackup>
+  /** Names the locations that have a verified copy of a backup that this server saved, or null if it no longer exists. */
+  completeCopies(id: string): Promise<string[] | null>
   /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
   isDrill(): boolean
@@ -180,6 +182,17 @@ export function startBackups(options: BackupOptions): Backups {
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
     afterAppChange: () => saver.save(nameFor('new-volume-or-app', options.clock.now()), true),
+    async completeCopies(id) {
+      const backup = (await places.list(options.cluster())).backups.find((each) => each.id === id)
+      if (backup === undefined) return null
+      // A folder or bucket may have the backup file, but still lack the container images that the apps need.
+      const incomplete = [...places.external.lacking].flatMap(([{ name }, lacks]) =>
+        lacks.has(backup.about.name) ? name : [],
+      )
+      return backup.places.flatMap(({ name, verifiedAt }) =>
+        verifiedAt === null || incomplete.includes(name) ? [] : name,
+      )
+    },
     destinations() {
       const { usesDefault, schedule } = options.settings
       const names = usesDefault || schedule !== null ? places.external.places.map(({ name }) => name) : []

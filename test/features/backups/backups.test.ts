@@ -303,6 +303,17 @@ describe('uploaded images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
+  it('must be in the folder before its copy of the backup counts as complete', async () => {
+    const folder = temporary()
+    const { backups } = ground({ folder }, 'k3s', temporary(), { images: ['image:1'] })
+    writeFileSync(join(folder, 'images'), 'a file in place of the directory')
+    const { id, places } = await backups.save('a')
+    expect(places.map(({ name }) => name)).toContain(folder)
+    expect(await backups.completeCopies(id)).toEqual([SELF.name])
+    rmSync(join(folder, 'images'))
+    expect(await backups.completeCopies((await backups.save('b')).id)).toEqual([SELF.name, folder])
+  })
+
   it('come back on request in another cluster, whose retention spares them and their backup', async () => {
     const { folder } = await savedWithImage()
     const { backups, adopted } = ground({ folder }, 'k3s', temporary(), { id: OTHER })

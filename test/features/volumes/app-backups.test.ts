@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { randomFrom } from '../../../sim/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
@@ -40,4 +40,30 @@ it('makes one backup in ten minutes for a ConfigMap that keeps changing, and non
   )
   await world.run(35 * MINUTE)
   expect(world.datastoreBackups).toHaveLength(3)
+})
+
+it('backs up a changed custom resource beside a kind that cannot be listed, and ignores generated ones', async () => {
+  const world = await settledWorld()
+  const { kubernetes } = world
+  const groups = { 'helm.cattle.io': ['broken', 'helmcharts'], 'k3s.cattle.io': ['etcdsnapshotfiles'] }
+  const handle = kubernetes.handle.bind(kubernetes)
+  vi.spyOn(kubernetes, 'handle').mockImplementation((method, url, body) => {
+    if (url.includes('/broken')) throw new Error('the conversion webhook is down')
+    const [, names] = Object.entries(groups).find(([group]) => url === `/apis/${group}/v1`) ?? []
+    return names ? { resources: names.map((name) => ({ name })) } : handle(method, url, body)
+  })
+  for (const group of Object.keys(groups))
+    kubernetes.put('apiservices', { metadata: { name: group }, spec: { group, version: 'v1' } })
+  kubernetes.put('etcdsnapshotfiles', { metadata })
+  kubernetes.put('helmcharts', { metadata: { name: 'generated', ownerReferences: [{ kind: 'Bundle' }] } })
+  await world.run(11 * MINUTE)
+  expect(world.datastoreBackups).toHaveLength(1)
+  for (const version of ['1.0.0', '1.1.0']) {
+    const stored = kubernetes.put('helmcharts', {
+      metadata: { name: 'menu', namespace: 'kube-system' },
+      spec: { version },
+    })
+    await world.run(11 * MINUTE)
+    expect(world.datastoreBackups.at(-1)?.objects.get('helmcharts/menu')).toBe(stored)
+  }
 })

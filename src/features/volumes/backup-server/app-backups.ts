@@ -3,19 +3,13 @@
  * have their app's Kubernetes objects in an off-site datastore backup (rule 18). To avoid comparing clocks, it hashes
  * the objects before each backup, and stores the hashes in a ConfigMap once an off-site copy is verified.
  */
-import { hash } from 'node:crypto'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import {
-  listObjects,
-  patchObject,
-  type Requests,
-  readObject,
-} from '../../../host/distribution/kubernetes/objects.ts'
+import { listObjects, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
-import type { ListedBackup } from '../../backups/list-backups.ts'
 import type { LocalVolume } from '../core/record.ts'
+import { hashConfiguration, hashCustomResources, hashOf } from '../kubernetes/configuration.ts'
 import { CONFIG_MAPS } from '../kubernetes/records.ts'
 import type { BackupServer } from './backup-server.ts'
 
@@ -26,7 +20,8 @@ export interface DatastoreBackups {
   /** Whether this cluster is a recovery drill, which may only read the backup directory and S3 bucket. */
   isDrill(): boolean
   afterAppChange(): Promise<{ readonly id: string }>
-  list(): Promise<{ readonly backups: readonly ({ readonly id: string } & Pick<ListedBackup, 'places'>)[] }>
+  /** Names the locations that have a verified copy of a backup and its images. Null if the backup no longer exists. */
+  completeCopies(id: string): Promise<readonly string[] | null>
 }
 
 const NAME = 'muster-saved-apps'
@@ -36,14 +31,14 @@ const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemo
 const INTERVAL_MS = 2 * 60_000
 /** The minimum time if only configuration objects have changed, which some controllers rewrite all the time. */
 const CONFIGURATION_INTERVAL_MS = 10 * 60_000
+/** How often custom resources are checked for changes. Each check sends one request per kind. */
+const CUSTOM_POLL_MS = 5 * 60_000
 /** The timeout after which a datastore backup is repeated if it has not reached every off-site destination. */
 const REPEAT_MS = 60 * 60_000
 /**
  * How long a follower waits before saving the datastore backup itself, in case the leader's release lacks this feature.
  */
 const FOLLOWER_MS = 5 * 60_000
-
-const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
 
 /** The workload fields whose change triggers a backup. The replica count is left out, because autoscalers change it. */
 const workloadSchema = z
@@ -66,28 +61,6 @@ type Contents = z.infer<typeof contentsSchema>
 const placesSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ places: z.string().catch('') }) })
 
-const OF_APPS = 'metadata.namespace!=kube-system'
-/** The field selector for each kind of configuration object. Helm's release history is left out because of its size. */
-const CONFIGURATION = {
-  '/api/v1/configmaps': OF_APPS,
-  '/api/v1/secrets': `${OF_APPS},type!=helm.sh/release.v1`,
-  '/api/v1/services': OF_APPS,
-  '/apis/networking.k8s.io/v1/ingresses': OF_APPS,
-}
-/** A Secret or ConfigMap holds up to 1 MiB, so a page of this size stays below the API client's response limit. */
-const PAGE_ITEMS = 20
-/** Hashes an object's content. Annotations and status are left out, because controllers keep their state there. */
-const configurationSchema = z
-  .looseObject({ metadata: metadataSchema })
-  .transform(({ metadata, data, binaryData, spec }) => hashOf(metadata.uid, data, binaryData, spec))
-
-const readConfiguration = (api: Requests): Promise<string[][]> =>
-  Promise.all(
-    Object.entries(CONFIGURATION).map(([path, fieldSelector]) =>
-      listObjects(api, path, configurationSchema, { fieldSelector, limit: PAGE_ITEMS }),
-    ),
-  )
-
 export class AppBackups {
   readonly #datastore: DatastoreBackups
   #workloads: readonly z.infer<typeof workloadSchema>[] = []
@@ -100,6 +73,7 @@ export class AppBackups {
   #madeOf: string | null = null
   #outdatedSince: number | null = null
   #wasRestored = false
+  #custom = { hash: '', readAt: Number.NEGATIVE_INFINITY }
 
   constructor(datastore: DatastoreBackups) {
     this.#datastore = datastore
@@ -139,7 +113,12 @@ export class AppBackups {
       keys,
       backedUp.map(({ machine }) => machine),
     )
-    const state = hashOf(apps, isLeader ? await readConfiguration(api) : null)
+    if (isLeader && clock.monotonic() - this.#custom.readAt >= CUSTOM_POLL_MS) {
+      // Set the time first, so that a lasting error fails only one pass per interval instead of preventing all backups.
+      this.#custom.readAt = clock.monotonic()
+      this.#custom.hash = await hashCustomResources(api)
+    }
+    const state = hashOf(apps, isLeader ? [await hashConfiguration(api), this.#custom.hash] : null)
     const outdated = this.#datastore
       .destinations()
       .filter((place) =>
@@ -163,14 +142,12 @@ export class AppBackups {
     }
     if (this.#pending === null) return
     const { id, contents } = this.#pending
-    const copies = (await this.#datastore.list()).backups.find((backup) => backup.id === id)?.places
-    if (copies === undefined) {
+    const copies = await this.#datastore.completeCopies(id)
+    if (copies === null) {
       this.#pending = null
       this.#madeOf = null
     }
-    const reached = outdated.filter((place) =>
-      copies?.some(({ name, verifiedAt }) => name === place && verifiedAt !== null),
-    )
+    const reached = outdated.filter((place) => copies?.includes(place))
     if (reached.length === 0) return
     for (const place of reached) saved[place] = contents
     const data = { places: JSON.stringify(saved) }
