@@ -9,7 +9,10 @@ import { readJsonFile } from '../../host/base/files/json.ts'
 import type { BackupOptions } from './backups.ts'
 import { type BackupSaver, nameFor } from './save-backup.ts'
 
-/** A restore that this server has requested. `index` is the plan's index before the request. */
+/**
+ * A datastore restore that this server has requested. `index` is the plan's version number at the time of the request,
+ * which tells this restore apart from earlier restores in the plan's history.
+ */
 const requestSchema = z.object({ backup: digestSchema, index: z.number() })
 const RETRY_MS = 60_000
 

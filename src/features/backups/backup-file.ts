@@ -40,7 +40,7 @@ export const HEADER_MAX = 4_096
 const TAG_BYTES = 16
 const SUM_BYTES = 32
 const SALT_BYTES = 32
-/** A fixed nonce is safe, because each file has its own key. */
+/** The AES-GCM nonce. A fixed value is safe, because each backup file is encrypted with its own key. */
 const NONCE = Buffer.alloc(12)
 const SECRETS_MAX = 64 * 1024
 /** The size limit of a backup's settings section. It fits 32 incompressible manifests of 8 MiB each in base64. */
@@ -66,7 +66,7 @@ export const backupHeaderSchema = z.object({
   isScheduled: z.boolean(),
   /** The names of the image archives that belong to this backup (image-copies.ts). */
   images: z.array(z.string().max(64)).optional(),
-  /** The ID of the other cluster's backup from which this cluster was recovered. */
+  /** After disaster recovery: the ID of the lost cluster's backup that was restored into this cluster. */
   restoredFrom: digestSchema.optional(),
   salt: z.base64().max(64),
   /** A key check value, which shows whether a token can decrypt this backup. */

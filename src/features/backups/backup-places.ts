@@ -17,13 +17,13 @@ export class BackupPlaces {
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
-  /** The configured folder and bucket. In a recovery drill they are read, but `external` copies nothing to them. */
+  /** The off-site backup folder and S3 bucket, if configured. A recovery drill reads them, but never writes to them. */
   readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
   readonly images: ImageCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
-  /** Jobs run one at a time, because they share the temporary directory and the disk. */
+  /** Runs backup jobs one at a time, because they share one temporary directory. */
   readonly jobs = new SerialQueue()
 
   constructor(options: BackupOptions, stopped: AbortSignal) {

@@ -43,7 +43,7 @@ export interface BackupSettings {
   readonly usesDefault: boolean
   /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
-  /** In a recovery drill, the folder and the bucket are only read. */
+  /** True in a trial cluster that practises disaster recovery, and must not write to the off-site backups. */
   readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
@@ -92,7 +92,7 @@ export interface RestorableBackup extends CheckedBackup {
 }
 
 export interface RecoverableBackup extends RestorableBackup {
-  /** Null if the backup does not record the cluster's setup. */
+  /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
   readonly setup: Setup | null
   /** The backup's images that could not be added to this machine's file store. */
   readonly lostImages: readonly (OwnImage & { readonly why: string })[]
@@ -109,9 +109,12 @@ export interface Backups {
    * @param from a name, an ID prefix, an absolute path or an `s3://` URL
    */
   open(from: string, token: Token | null): Promise<RestorableBackup>
-  /** Works like `open`, and also fetches the images, for a restore that brings back the cluster's setup too. */
+  /** Unpacks a backup like `open`, and also downloads its container images for `muster snapshot recover`. */
   openWithImages(from: string, token: Token | null): Promise<RecoverableBackup>
-  /** Arranges for a backup after the restore that is about to be requested. `index` is the plan's current index. */
+  /**
+   * Schedules a new backup for the moment when the restore of `backup` has finished. Call it before requesting that
+   * restore, with the plan's current version number as `index`.
+   */
   beforeRestore(backup: Digest, index: number): Promise<void>
   isDueAfterRestore(): boolean
   /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if the backup is not unpacked. */

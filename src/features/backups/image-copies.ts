@@ -16,7 +16,10 @@ import type { BackupOptions } from './backups.ts'
 import { type OwnImage, ownImagesOf } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
 
-/** The name depends on the token, so that a backup and its images can always be decrypted with the same token. */
+/**
+ * Returns the file name of an image archive's encrypted off-site copy. The name depends on the network token, so that
+ * the archive is uploaded again with the new key after a token rotation.
+ */
 export const imageName = (token: Token, { sha256 }: OwnImage): string =>
   hash('sha256', backupKey(token, Buffer.from(`image ${sha256}`)).reveal()).slice(0, 12)
 
@@ -62,7 +65,8 @@ export class ImageCopies {
   /** Deletes the cluster's images that no backup in the destination needs. */
   async prune(place: BackupDestination, cluster: string): Promise<void> {
     const folder = imagesIn(place, cluster)
-    // A backup is uploaded before its images. Listed in this order, an image that arrives meanwhile is never deleted.
+    // List the stored images first, and then the backups that refer to them. Uploads happen in the opposite order, so
+    // an image from a concurrent upload is never mistaken for an unused image.
     const stored = await folder.list()
     if (stored.length === 0) return
     const needed = (await place.list()).flatMap(({ about }) => about.images ?? [])
@@ -84,7 +88,7 @@ export class ImageCopies {
       const folder = imagesIn(place, cluster)
       try {
         const stored = (await folder.list()).find(({ about }) => about.name === name)
-        if (stored === undefined) throw new Error('the image is not there')
+        if (stored === undefined) throw new Error('this backup location has no copy of the image')
         await this.#withDirectory(async (work) => {
           const sealed = join(work, 'sealed')
           await needSpace(work, 2 * stored.about.bytes, image.name)
@@ -102,7 +106,10 @@ export class ImageCopies {
     return reasons.join('; ') || 'images are backed up only to a folder or bucket, and none is configured'
   }
 
-  /** Gets an archive from another machine if this server lacks it, as it does for other CPU architectures. */
+  /**
+   * Returns the local path of an image archive. If this server lacks the archive, for example because it is for another
+   * CPU architecture, the archive is first downloaded from another machine.
+   */
   #pathOf({ sha256 }: OwnImage): Promise<string> {
     const failed = new AbortController()
     return this.#options.content.ensure(

@@ -59,7 +59,7 @@ export async function openForRestore(
     const setup = opened.settings?.setup ?? null
     if (kind === 'etcd' || k3s === null) return { ...checked, setup, lostImages: [], takeover: null }
     if (options.settings.isDrill) await refuseKubeVip(setup)
-    // Arguments that are restored too need no warning that they differ.
+    // `snapshot recover` also restores the backup's k3s arguments, so suppress the warning about differing arguments.
     const saved = withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
     const takeover = takeoverOf(saved, { kind, settings: k3s, isSame: about.cluster === cluster.id }, from)
     await unpackManifests(saved, takeover, place)
@@ -82,7 +82,10 @@ export async function openForRestore(
   }
 }
 
-/** kube-vip is part of the restored datastore, so `backups.drill` cannot keep it from taking its address. */
+/**
+ * Refuses a recovery drill if the backup uses kube-vip with an address in this network. The restored kube-vip pods
+ * would take that address away from the production cluster.
+ */
 async function refuseKubeVip(setup: Setup | null): Promise<void> {
   const address = setup?.settings.k3s?.kubevip?.eip
   if (address !== undefined && (await placeOf(address)).kind !== 'none')

@@ -164,7 +164,10 @@ type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => voi
 /** The length limit in the BACKUP_NAME pattern. */
 const NAME_MAX = 96
 
-/** Returns the backup from which the cluster was recovered. Each backup passes that ID on to the next one. */
+/**
+ * Returns the ID of the lost cluster's backup from which this cluster was recovered, if any. Every new backup copies
+ * the ID from an earlier backup's header, so that the ID survives when old backups are pruned.
+ */
 function originOf(own: readonly CheckedBackup[], restored: Digest | undefined): Digest | undefined {
   if (restored !== undefined && !own.some(({ id }) => id === restored)) return restored
   return own.toSorted((a, b) => b.about.at - a.about.at).flatMap(({ about }) => about.restoredFrom ?? [])[0]

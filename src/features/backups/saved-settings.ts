@@ -23,7 +23,10 @@ export const savedSettingsSchema = z.object({
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
   /** The servers' arguments; null if they are not known. */
   args: z.array(z.string()).nullable(),
-  /** Absent up to 0.3.0. A setup that only a later release can parse must not prevent a restore of the datastore. */
+  /**
+   * The cluster settings and list of uploaded images, which backups of 0.3.0 or older lack. A value in an unknown,
+   * newer format is ignored, so that the datastore can still be restored.
+   */
   setup: setupSchema.optional().catch(undefined),
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>

@@ -38,7 +38,7 @@ export class ScheduledBackups {
   readonly #begunAt: number
   #wasReady = false
   #failedAt = Number.NEGATIVE_INFINITY
-  /** The result of the last pass. Null before the first pass, and on machines that are not servers. */
+  /** The backup state that `reconcile` last found. Null before its first run, and on machines that are not servers. */
   #state: ScheduleState | null = null
 
   constructor(

@@ -118,7 +118,7 @@ export function setupWarnings(saved: Setup, current: Setup, what: string): strin
   ])
   if (left.size === 0) return []
   return [
-    `these differ from the backup, and stay as they are: ${[...left].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${what}\``,
+    `the following differ from the backup, and this command does not restore them: ${[...left].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${what}\``,
   ]
 }
 

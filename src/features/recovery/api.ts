@@ -23,7 +23,7 @@ export type RecoveryPreview = Omit<z.infer<typeof previewSchema>, 'backup' | 'ta
   Pick<Inferred<typeof previewSchema>, 'backup' | 'takeover'>
 
 const requestSchema = z.strictObject({
-  /** Null selects the newest backup of the lost cluster. */
+  /** The backup's name, path or S3 URL. Null selects the newest backup of the lost cluster. */
   from: boundedText(4_096).nullable(),
   token: z.string().max(1_024).nullable(),
   keepsSettings: z.boolean(),
@@ -40,7 +40,10 @@ export const RECOVERY_ROUTES = {
     isFirstStep: true,
     isSecret: true,
   }),
-  /** Lists what does not work yet. Requests with the same `run` share the test pods of the serving checks. */
+  /**
+   * Lists the machines and apps that do not work yet after a restore. `run` identifies one invocation of the CLI, so
+   * that its repeated requests reuse the same health check pods.
+   */
   recoveryProgress: get('/v1/backups/recovery', 'datastore', {
     request: z.object({ run: boundedText(64) }),
     answer: z.object({ state: z.enum(['running', 'done', 'cancelled']), waiting: missingSchema }),

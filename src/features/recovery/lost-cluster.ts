@@ -9,7 +9,7 @@ import { lastRestore } from '../backups/core/last-restore.ts'
 import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
 import { isMisdated, recoveryCandidates } from './core/earlier-clusters.ts'
 
-/** An owner who has not restored anything after this long wanted a fresh start. */
+/** How long the status of a new cluster suggests recovering the backups of an earlier cluster. */
 const NEW_MS = 7 * 86_400_000
 
 /** Whether this machine is a server of a new cluster into which no backup has been restored. */
@@ -21,7 +21,10 @@ export function mayBeReplacement({ driver, self, clock }: FeatureContext): boole
   return formedAt != null && clock.now() - formedAt < NEW_MS
 }
 
-/** Whether a restore is running or has succeeded. The backups still show a recovery after the history has dropped it. */
+/**
+ * Whether a datastore restore is running or has succeeded in this cluster. The plan's history keeps only recent
+ * entries, so the `restoredFrom` field of the cluster's backups is checked too.
+ */
 export function hasRestored({ driver, status }: FeatureContext, backups: readonly ListedBackup[]): boolean {
   const plan = driver.plan()
   const last = plan && lastRestore(plan)
@@ -54,7 +57,7 @@ export function earlierClusterProblems(
       code: 'backup.earlier-cluster',
       severity: 'info',
       message: `${first.places[0]?.name} has backups of an earlier cluster: ${[first, ...others.slice(0, 3)].map(describe).join(' or ')}`,
-      hint: `to bring back its apps, data and settings, run \`${command}\``,
+      hint: `to restore the earlier cluster’s apps, data and settings, run \`${command}\``,
     },
   ]
 }
@@ -70,7 +73,7 @@ export function newestOfLostCluster(
   if (unlisted !== undefined)
     throw new BackupError(
       `cannot list the backups in ${unlisted.name}: ${unlisted.why}`,
-      `fix that error, or ${byName}`,
+      `make that backup location available, or ${byName}`,
     )
   const [first, ...others] = candidatesOf(context, backups, token === null ? context.token.all() : [token])
   if (first === undefined)

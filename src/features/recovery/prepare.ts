@@ -29,7 +29,7 @@ const NO_SETUP: Missing = {
 }
 const UNKNOWN_SETUP: Missing = {
   what: 'possibly some settings, keys or images',
-  why: 'only the server on which `muster snapshot recover` began the restore has that list',
+  why: 'only the server on which `muster snapshot recover` began the restore knows which were skipped; run the command there',
 }
 
 export async function prepareRecovery(
@@ -40,10 +40,11 @@ export async function prepareRecovery(
   const { self, cluster } = context.status()
   if (self.role !== 'server')
     throw new BackupError(
-      'this machine is not a server',
+      'cannot recover the cluster from here, because this machine is not a server',
       'run the command on a server that `muster status` shows as ready',
     )
-  // The list is stored so that an interrupted command can still end with it when it is run again.
+  // This file lists the settings, keys and images that cannot be recovered. If `snapshot recover` is interrupted and
+  // run again, it prints the list from the file.
   const path = join(context.config.stateDirectory, 'backups', 'not-recovered.json')
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)
@@ -88,14 +89,17 @@ export async function prepareRecovery(
     archives:
       saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
     warnings: [
-      ...(newer ? [`that cluster has a newer backup, ${newer.about.name}`] : []),
+      ...(newer ? [`a newer backup of the same cluster exists: ${newer.about.name}`] : []),
       ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),
     ],
   }
   return { preview, missing }
 }
 
-/** A single machine without `backups.drill` would write to the live cluster's backups. */
+/**
+ * Throws unless all machines agree on `backups.drill`. In a trial cluster, one machine without that setting would write
+ * to the production cluster's backups.
+ */
 async function requireUniformDrill({ members, ask, config }: FeatureContext): Promise<void> {
   const all = members()
   const answers = await Promise.all(all.map(({ id }) => itemFrom(ask, id, DRILL_CALL, {})))
@@ -105,7 +109,7 @@ async function requireUniformDrill({ members, ask, config }: FeatureContext): Pr
   if (differing.length > 0)
     throw new BackupError(
       `${joinNames(differing)} did not report the same value of \`backups.drill\` as this machine`,
-      'set it on all machines of a trial cluster, and give that cluster a token of its own',
+      'for a recovery drill, set `backups.drill` on all trial machines, and give them a different network token than the live cluster',
     )
 }
 
@@ -122,8 +126,11 @@ async function obstaclesTo(
   return {
     address:
       address !== undefined && differing.includes('address') ? await addressObstacle(context, address) : null,
-    maxNodes: maxNodes < context.members().length ? 'this cluster has more machines' : null,
-    'k3s.images': lacksImage ? 'one of its files is missing' : null,
+    maxNodes:
+      maxNodes < context.members().length
+        ? 'this cluster already has more machines than the backup’s limit allows'
+        : null,
+    'k3s.images': lacksImage ? 'one of the image archives could not be restored' : null,
   }
 }
 

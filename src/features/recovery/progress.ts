@@ -54,7 +54,8 @@ export async function recoveryProgress(
 
 async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
   try {
-    // The pods of a lost machine count as ready for as long as its Node does.
+    // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
+    // the pods on that Node also still appear ready.
     const lost = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
       ready && !context.members().some((member) => member.name === name) ? name : [],
     )

@@ -1,4 +1,7 @@
-/** Finds the volumes that fill a disk. Servers poll the volumes' machines, which measure only on a nearly full disk. */
+/**
+ * Reports the volumes that fill up a disk. To save I/O, a machine measures its volumes only if their disk is nearly
+ * full.
+ */
 import { statfs } from 'node:fs/promises'
 import * as z from 'zod'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -12,7 +15,7 @@ import type { LocalVolume, Machine } from './core/record.ts'
 import { RESERVES } from './room.ts'
 import { sizeOf } from './tools.ts'
 
-/** A volume that takes a smaller fraction of its disk is not reported. */
+/** The minimum fraction of a nearly full disk that a volume must occupy to be named in a warning. */
 const SHARE_MIN = 0.1
 /** A volume is measured again when its disk's usage has changed by one percent, or after this time. */
 const CACHE_MS = 60 * 60_000
@@ -48,7 +51,8 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     cache = all
     return all.filter(({ share }) => share >= SHARE_MIN)
   }
-  // All servers share one measurement. If it outlasts their calls, their next calls get the result from the cache.
+  // Concurrent requests from several servers share one run of `du`. If a request times out first, the server gets the
+  // cached result with its next request.
   return handleCall(DISK_USAGE, async ({ paths }) => {
     running ??= measureAll(paths).finally(() => {
       running = null

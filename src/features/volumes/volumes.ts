@@ -174,7 +174,7 @@ export class Volumes {
       : [...this.#diskProblems, ...volumeProblems(this.#seen.volumes, this.#seen.view)]
   }
 
-  /** Does not wait for jobs to end, because every job tolerates being interrupted at any point. */
+  /** Aborts all volume jobs without waiting for them, which is safe because a job can be interrupted at any point. */
   stop(): void {
     for (const loop of this.#loops) void loop.stop()
     this.#scheduler.abortJobs('the daemon stops')
@@ -195,7 +195,10 @@ export class Volumes {
     return await this.withServer((server) => this.#scheduler.pass(server, woken))
   }
 
-  /** Caches the state for `problems`, which runs while the status is built and so cannot read the status itself. */
+  /**
+   * Caches the volumes and cluster state for `problems()`. The daemon calls that method while it builds its status, so
+   * reading the status there would recurse.
+   */
   #remember(): void {
     const { volumes } = this.#scheduler
     this.#seen = volumes?.length ? { volumes, view: this.#view() } : null

@@ -3,7 +3,7 @@ import type { Plan } from '../../../core/plan/plan.ts'
 
 export interface LastRestore {
   readonly index: number
-  /** The server that had the backup. */
+  /** The ID of the server that was asked to restore the backup. */
   readonly node: string | null
   readonly state: 'running' | 'done' | 'cancelled'
 }

@@ -1,4 +1,4 @@
-/** Defines what a backup records of the cluster's own setup, beside the datastore and the manifests. */
+/** Defines a backup's `Setup`: the cluster settings and the list of uploaded container images. */
 import * as z from 'zod'
 import { encode, sameBytes } from '../../../core/base/codec.ts'
 import { type SettingName, settingsWhere } from '../../../core/base/setting-keys.ts'
@@ -31,7 +31,9 @@ export const settingOf = (settings: ClusterSettings, name: SettingName): unknown
 export const agreeOn = (name: SettingName, a: ClusterSettings, b: ClusterSettings): boolean =>
   sameBytes(encode(settingOf(a, name) ?? null), encode(settingOf(b, name) ?? null))
 
-/** Lists the settings that differ. It omits groups of settings, and the manifests, which every restore brings back. */
+/**
+ * Lists the individual settings whose values differ. Manifests are not compared, because they are restored separately.
+ */
 export const differingSettings = (a: ClusterSettings, b: ClusterSettings): SettingName[] =>
   settingsWhere(() => true).filter(
     (name) => !['k3s.server', 'k3s.agent', 'k3s.manifests'].includes(name) && !agreeOn(name, a, b),

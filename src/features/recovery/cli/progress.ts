@@ -11,16 +11,22 @@ import { VOLUME_ROUTES } from '../../volumes/api.ts'
 import { RECOVERY_ROUTES } from '../api.ts'
 import type { Missing } from '../core/merge-settings.ts'
 
-/** The time between two rounds of checks. An Ingress controller needs about this long to route to a new pod. */
+/**
+ * The interval between progress polls. A recovery must pass two polls in a row, which gives the Ingress controller this
+ * much time to start routing to the last pod that became ready.
+ */
 const POLL_MS = 3_000
-/** A reason is printed only after it has lasted this many rounds, because a starting cluster has many passing errors. */
+/**
+ * The CLI prints an error only after this many polls have reported it, because a starting cluster has many transient
+ * errors.
+ */
 const LASTING_ROUNDS = 10
 
 export const missingLines = (missing: readonly Missing[]): string[] =>
   missing.map(({ what, why }) => `  ${plain(`${what}: ${why}`)}`)
 
 interface Pending extends Missing {
-  /** True for a transfer, which has a deadline of its own and may take hours. */
+  /** True while a volume's data is being transferred. That can take hours, so --timeout does not apply to it. */
   readonly isBusy?: boolean
 }
 
@@ -28,7 +34,7 @@ export class Progress {
   readonly #client: DaemonClient
   readonly #context: Context
   readonly #timeoutMs: number
-  /** The number of rounds in which each line of progress has applied. */
+  /** Counts how many polls have produced each progress message, so that each message is printed only once. */
   readonly #rounds = new Map<string, number>()
 
   constructor(client: DaemonClient, context: Context, timeoutMs: number) {
@@ -76,7 +82,7 @@ export class Progress {
     })
   }
 
-  /** Returns what still does not work when the wait ends. */
+  /** Waits until all machines, volumes and apps work. After a timeout, returns those that still do not work. */
   untilRecovered(): Promise<Missing[]> {
     const run = randomUUID()
     return this.#until(2, async () => {
@@ -91,7 +97,7 @@ export class Progress {
     })
   }
 
-  /** Lists the data that no recovery brings back automatically. */
+  /** Lists the volumes that disaster recovery cannot restore automatically, each with the reason. */
   async unrestoredData(): Promise<Missing[]> {
     if (!hasKubernetes(await this.#client.status())) return []
     const volumes = this.#client.routes(VOLUME_ROUTES)
@@ -148,7 +154,10 @@ export class Progress {
       )
   }
 
-  /** Polls until `rounds` results in a row are empty, or nothing has made progress for the timeout. */
+  /**
+   * Calls `look` until it has reported nothing pending `rounds` times in a row. If nothing makes progress within the
+   * timeout, returns the items that are still pending.
+   */
   async #until(rounds: number, look: () => Promise<readonly Pending[]>): Promise<Missing[]> {
     const { io } = this.#context
     const finished = new Set<string>()

@@ -40,9 +40,9 @@ interface Options extends CommandOptions {
 
 const HELP = `
 Run this command on a server of a new cluster that has the lost cluster's backup folder or bucket in its configuration.
-It shows what it will change, and asks. It then restores the settings, the shared address, operator keys, uploaded
-images, the datastore and the volumes. It returns when all apps are up and every machine passes the serving checks, and
-lists what did not come back.
+It shows the changes and asks for confirmation. It then restores the settings, the shared address, operator keys,
+uploaded images, the datastore and the volumes. It returns when all apps are up and every machine passes the serving
+checks, and lists what could not be restored.
 
 If the command is interrupted, run it again without a backup name: it never restores twice unless you name a backup.
 To practise beside a live cluster, see \`backups.drill\` in docs/recovery.md.
@@ -107,7 +107,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       ['the recovery is incomplete', ...list].join('\n'),
-      'the cluster keeps trying; fix these causes, and run `muster snapshot recover` to check again',
+      'the recovery continues in the background. Fix the listed problems, and run `muster snapshot recover` to check again',
       { missing },
     )
   const message = 'The cluster is recovered: all machines and apps have passed their checks.'
@@ -150,7 +150,10 @@ async function showAndAsk(
   else await confirm(text, context.io)
 }
 
-/** Sends the restore last: the steps before it can be repeated, and the daemons finish a restore without the CLI. */
+/**
+ * Restores the settings and images, and then starts the datastore restore. This order makes an interruption safe: the
+ * first steps can be repeated, and the daemons complete a datastore restore without the CLI.
+ */
 async function begin(
   { backup, takeover, current, wanted, archives }: RecoveryPreview,
   progress: Progress,

@@ -23,7 +23,7 @@ export function recoveryCandidates<T extends Backup>(
   const others = backups.filter(({ about }) => about.cluster !== self)
   const clusters = Map.groupBy(others, ({ about }) => about.cluster)
   const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
-  // Every new cluster saves one scheduled backup at once, even if nobody ever uses that cluster.
+  // A cluster with just one scheduled backup counts as unused, because every new cluster backs itself up right away.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
   return [hasNoSuccessor, wasUsed, canDecrypt].reduce(

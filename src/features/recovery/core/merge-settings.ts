@@ -6,7 +6,7 @@ import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
 import { agreeOn, differingSettings, type Setup, settingOf } from '../../backups/core/setup.ts'
 
-/** Something that is not back, with the reason. */
+/** A setting, key, image, volume or app that disaster recovery has not restored, with the reason. */
 export interface Missing {
   readonly what: string
   readonly why: string
@@ -19,7 +19,10 @@ export interface MergeInputs {
   readonly unset: readonly string[]
   /** Whether the backup is from this same cluster. */
   readonly isInPlace: boolean
-  /** Whether a later backup or an earlier restore exists, so that a key in the backup may have been removed since. */
+  /**
+   * True if the backup may list operator keys that were revoked later. That is possible if a newer backup exists, or if
+   * this cluster has been restored before.
+   */
   readonly mayBeOutdated: boolean
   /** The settings that cannot be restored on these machines, with the reasons. */
   readonly obstacles: Partial<Record<SettingName, string | null>>
@@ -58,7 +61,7 @@ function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
     isExplicit(name, inputs) &&
     !agreeOn(name, inputs.current.settings, inputs.saved.configured)
   return isChosen
-    ? 'this cluster was given a different value'
+    ? 'the new cluster was configured with a different value, which takes precedence'
     : (inputs.obstacles[name] ?? NEVER_RESTORED[name] ?? null)
 }
 
@@ -70,7 +73,8 @@ function mergeKeys(inputs: MergeInputs) {
   const [then, now] = [writtenKeys(saved.settings), writtenKeys(current.settings)]
   const inOldFile = writtenKeys(saved.configured)
   const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
-  // An unchanged configuration file has readmitted the keys that the lost cluster had removed.
+  // Remove the operator keys that the lost cluster had revoked. The new cluster accepts these keys only because it was
+  // created from the same configuration file, which still lists them.
   const keys = now.filter((key) => isInPlace || then.includes(key) || !inOldFile.includes(key))
   const missing: Missing[] = []
   for (const key of then.filter((each) => !now.includes(each))) {

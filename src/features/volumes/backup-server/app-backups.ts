@@ -29,14 +29,18 @@ const PATH = `${CONFIG_MAPS}/${NAME}`
 const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemonsets', 'batch/v1/cronjobs']
 /** The minimum time between two datastore backups that app changes trigger. */
 const INTERVAL_MS = 2 * 60_000
-/** The minimum time if only configuration objects have changed, which some controllers rewrite all the time. */
+/**
+ * The minimum time between datastore backups if only objects such as ConfigMaps, Secrets or custom resources have
+ * changed. It is long, because some controllers rewrite these objects constantly.
+ */
 const CONFIGURATION_INTERVAL_MS = 10 * 60_000
 /** How often custom resources are checked for changes. Each check sends one request per kind. */
 const CUSTOM_POLL_MS = 5 * 60_000
 /** The timeout after which a datastore backup is repeated if it has not reached every off-site destination. */
 const REPEAT_MS = 60 * 60_000
 /**
- * How long a follower waits before saving the datastore backup itself, in case the leader's release lacks this feature.
+ * The leader normally backs up the datastore after an app changes. The other servers do so after this delay, in case
+ * the leader runs an older muster version.
  */
 const FOLLOWER_MS = 5 * 60_000
 
@@ -69,7 +73,7 @@ export class AppBackups {
   /** This server's latest datastore backup. It is reset to null once every off-site destination has a copy. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
   #madeAt = Number.NEGATIVE_INFINITY
-  /** The hash of everything but the configuration objects in this server's latest backup. */
+  /** The hash of the cluster settings, workloads and volumes at the time of this server's latest datastore backup. */
   #madeOf: string | null = null
   #outdatedSince: number | null = null
   #wasRestored = false
@@ -114,7 +118,8 @@ export class AppBackups {
       backedUp.map(({ machine }) => machine),
     )
     if (isLeader && clock.monotonic() - this.#custom.readAt >= CUSTOM_POLL_MS) {
-      // Set the time first, so that a lasting error fails only one pass per interval instead of preventing all backups.
+      // Record the attempt before listing the custom resources. Otherwise a persistent listing error would be thrown on
+      // every call, and prevent all backups of app changes.
       this.#custom.readAt = clock.monotonic()
       this.#custom.hash = await hashCustomResources(api)
     }

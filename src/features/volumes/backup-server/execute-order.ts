@@ -68,7 +68,7 @@ export class OrderRun {
     this.#order = { ...seen, by: this.#server.view().self, at: this.#server.clock.now() }
     await changeRecord(this.#server, this.#volume, ({ order }) => {
       if (order?.id !== seen.id || order.by !== seen.by || order.at !== seen.at || order.step !== seen.step)
-        throw new Error('the order has changed')
+        throw new Error('the volume job was changed or taken over before this server could start it')
       return { order: this.#order }
     })
     const ended = new AbortController()
@@ -119,7 +119,7 @@ export class OrderRun {
     const { kind, snapshot } = this.#order
     const { method } = volume.policy
     if (kind === 'save') {
-      if (method === null) throw new Error('its annotation forbids backups')
+      if (method === null) throw new Error('an annotation on the claim disables its backups')
       await backUp(server, volume, method, work)
     } else if (snapshot !== null) {
       await this.#clear(snapshot, work.signal)
@@ -171,7 +171,8 @@ export class OrderRun {
     signal: AbortSignal,
   ): Promise<void> {
     const target = livingMachine(this.#server, this.#order.to)
-    // A superseded job must not delete the data that its successor has downloaded.
+    // Check that this server still owns the job. Otherwise clearing the target's staging directory could delete data
+    // that a newer restore has downloaded.
     await this.#confirm()
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }

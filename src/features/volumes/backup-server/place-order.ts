@@ -126,7 +126,7 @@ export async function placeOrder(
       // Keep the PersistentVolume as the replaced operation saved it, because that operation may have modified it since.
       order: record.order.kind === 'save' ? order : { ...order, object: record.order.object },
       outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' },
-      // The target of a move has a partial copy, which is cleaned up after the restore.
+      // The cancelled move may have left a partial copy on its target machine, so mark that machine for cleanup.
       ...(record.order.kind === 'move' && { left: [...new Set([...record.left, record.order.to])] }),
     }
   })

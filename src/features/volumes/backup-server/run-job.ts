@@ -83,7 +83,7 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
     }))
     return
   }
-  // Wait for all machines, or every volume would go to the first machine that is ready.
+  // Wait until all Nodes are Ready. Otherwise all volumes would be restored onto the first Node that becomes Ready.
   const ready = new Set((await server.api.nodes()).flatMap(({ name, ready }) => (ready ? name : [])))
   const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
   if (awaited !== undefined)

@@ -29,7 +29,7 @@ export class Scheduler {
   /** The volumes as they were last read from Kubernetes, or null if they are unknown. */
   volumes: readonly LocalVolume[] | null = null
   readonly #options: SchedulerOptions
-  /** The running jobs by claim. A repository has one job at a time. */
+  /** The running jobs by PersistentVolumeClaim. Only one job at a time may use a claim's restic repository. */
   readonly #running = new Map<string, { job: Job; volume: LocalVolume; ending: AbortController }>()
   /**
    * When each job's latest lease renewal was first seen, by this server's monotonic clock. Used to
@@ -69,7 +69,7 @@ export class Scheduler {
       const running = this.#running.get(volume.claim)
       const isScheduled = running?.job === 'back up' || running?.job === 'copy'
       if (isScheduled && epochOf(volume.record) !== epochOf(running.volume.record))
-        running.ending.abort(new Error('an order takes precedence'))
+        running.ending.abort(new Error('an operator’s command has cancelled the scheduled backup'))
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
         sinceRenewal: now - (this.#renewals.get(renewalOf(volume)) ?? now),

@@ -56,7 +56,8 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
   })
   let checking: Promise<unknown> | null = null
   const find: Store['find'] = async (key, claim) => {
-    // Callers share one request: on a hanging network share, each request would block one of Node's few I/O threads.
+    // Concurrent callers share one stat() of the backup directory. If that is a hanging network share, each separate
+    // call would block one of Node's few I/O threads.
     checking ??= stat(root).catch(() => null)
     const found = await checking
     checking = null

@@ -33,7 +33,7 @@ const listedSchema = z.object({
   offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
   /** True after disaster recovery, until the volume's data has been restored. */
   isAwaitingRestore: z.boolean().optional(),
-  /** Why the last attempt at that restore failed. It is null while the restore runs or waits for a machine. */
+  /** The error of the volume's last automatic restore. Null while that restore is running or waiting for a machine. */
   restoreError: reasonSchema.nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),

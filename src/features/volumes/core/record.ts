@@ -84,7 +84,10 @@ export const recordSchema = z.object({
   left: z.array(z.string()).default([]),
   /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
-  /** The template of the backup server's repository, from which the next backup server creates its own. */
+  /**
+   * The config and key files of the volume's restic repository. A new backup server copies their chunker parameters, so
+   * that restic does not upload the whole volume off site again.
+   */
   template: templateSchema.optional(),
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),

@@ -30,7 +30,10 @@ const SECRET = 'muster-volume-backups'
 const TRIES_MAX = 9
 const BUSY_MS = 2_000
 
-/** The volume name is hashed, because it may already have the maximum length of an object name. */
+/**
+ * Returns the name of the ConfigMap with a volume's backup state. The PersistentVolume's name is hashed, because adding
+ * a prefix to it could exceed the length limit for object names.
+ */
 export const recordName = (volume: string): string =>
   `muster-volume-${createHash('sha256').update(volume).digest('hex').slice(0, 16)}`
 const recordPath = (volume: string): string => `${CONFIG_MAPS}/${recordName(volume)}`
