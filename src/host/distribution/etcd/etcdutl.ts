@@ -43,6 +43,25 @@ export interface RestoredMember {
   readonly dataDirectory: string
 }
 
+/** The smallest increase of etcd's revision in a restore. It covers more than a week of 1,000 writes per second. */
+const BUMP_MIN = 1e9
+/** More revisions per millisecond than any etcd cluster can write. */
+const REVISIONS_PER_MS = 100
+
+/**
+ * Returns the flags that raise the restored revision and compact all earlier ones, if etcdutl supports them. A client
+ * that resumes a watch then gets an error and reads the data again, instead of keeping its stale cache. The new revision
+ * is derived from the time, so that it also rises when the same snapshot is restored twice.
+ */
+async function revisionFlags(binary: string, snapshot: string): Promise<string[]> {
+  if (!(await runEtcdutl(binary, ['snapshot', 'restore', '--help'])).includes('--bump-revision')) return []
+  const { revision } = await snapshotStatus(binary, snapshot)
+  return [
+    `--bump-revision=${Math.max(BUMP_MIN, Date.now() * REVISIONS_PER_MS - revision)}`,
+    '--mark-compacted',
+  ]
+}
+
 /** Restores a snapshot as the data directory of a new single-member etcd cluster. */
 export async function restoreSnapshot(
   binary: string,
@@ -54,5 +73,6 @@ export async function restoreSnapshot(
     `--initial-cluster=${name}=${peerUrl}`,
     `--initial-advertise-peer-urls=${peerUrl}`,
     `--initial-cluster-token=${token}`,
+    ...(await revisionFlags(binary, snapshot)),
   ])
 }
